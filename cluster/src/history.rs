@@ -24,11 +24,25 @@ pub struct History {
 
 /// Maximum number of earlier IDs to keep.
 const EARLIER_MAX: usize = 32;
+const MARK: [u8; 4] = [0xa1, 0x3a, 0x4d, 0x01];
 
 impl Id {
     /// Derives an ID from a random seed.
     pub fn new(seed: u64) -> Self {
         Id(IdGenerator::new(seed).id())
+    }
+
+    /// Returns a similar ID that [is marked](Id::is_marked).
+    #[must_use]
+    pub fn marked(mut self) -> Self {
+        self.0[20 - MARK.len()..].copy_from_slice(&MARK);
+        self
+    }
+
+    /// Whether the node that writes under this ID spells expiries and evictions differently from a client's deletions.
+    /// Standalone nodes, Redis and earlier releases do not.
+    pub fn is_marked(self) -> bool {
+        self.0.ends_with(&MARK)
     }
 }
 

@@ -17,6 +17,7 @@ pub enum Bug {
     LeakedPause,
     UnreadableFrame,
     UnleasedEviction,
+    ForgottenDatabase,
 }
 
 /// The bug of all nodes in this process.

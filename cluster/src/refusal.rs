@@ -42,6 +42,16 @@ pub enum Refusal {
     MigrationLimit { migrations: usize, ranges: usize },
     /// The entry refers to an attempt or a migration that has ended.
     AttemptEnded,
+    /// The number is not below `cluster-databases`.
+    NoDatabase,
+    /// This database is changing its kind.
+    DatabaseChanging(usize),
+    /// A database cannot change its kind during a migration.
+    SlotsMoving,
+    /// The shard of this primary has no slot for a whole database.
+    NoFreeSlot(NodeId),
+    /// The slot is the home of this database, which cannot move key by key.
+    WholeDatabase(Slot, usize),
     /// No target numbers of shards and replicas have been set with CLUSTER LAYOUT.
     NoLayout,
     /// The topology has changed since the next steps toward those numbers were computed.
@@ -188,6 +198,8 @@ pub enum Refusal {
     MergeConflict,
     /// A merge would discard the named cluster-wide setting.
     MergeLosesSetting(String),
+    /// The keys of one side would be taken for those of another kind of database.
+    MergeLosesDatabase,
     /// CLUSTER MEET names a host that does not resolve; holds `host:port`.
     UnknownHost(String),
     /// The other node responded, but its admission was not committed.

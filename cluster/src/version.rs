@@ -74,6 +74,8 @@ features! {
     TimeSeries: 13, false;
     /// The messages by which voters pass on to learners what they know of each member.
     Gossip: 14, false;
+    /// Numbered databases in a cluster, and whole databases.
+    Databases: 15, true;
 }
 
 impl ClusterVersion {

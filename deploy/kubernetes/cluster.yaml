@@ -121,7 +121,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine-cluster}
       containers:
         - name: almandine
-          image: "almandine:0.8.8"
+          image: "almandine:0.8.9"
           imagePullPolicy: IfNotPresent
           args:
             - --ack-mode

@@ -73,8 +73,8 @@ pub use access::{Access, Usage};
 pub use array::Array;
 pub use blob::Blob;
 pub use db::{
-    AnyKey, Candidate, ColdKeys, CompactionPass, Databases, Db, Elements, EncodeCursor,
-    ExpiredFields, KeyDetails, KeyEncoder, KeySize, KeyUse, Loan, Removed, SlotExport, StoredKey,
+    AnyKey, Candidate, ColdKeys, CompactionPass, Databases, DatasetExport, Db, Elements,
+    EncodeCursor, ExpiredFields, KeyDetails, KeyEncoder, KeySize, KeyUse, Loan, Removed, StoredKey,
     Thawed, Ttl, Waiters,
 };
 pub use hash::Hash;

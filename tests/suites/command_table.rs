@@ -68,6 +68,7 @@ const EXTENSIONS: &[(&str, &str)] = &[
         "cluster|quarantine",
         "other servers discard the unreplicated writes of a demoted primary",
     ),
+    ("cluster|database", "other servers have no whole databases"),
     ("cluster|layout", "other servers have no planner"),
     (
         "backup|replay",

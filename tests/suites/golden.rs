@@ -206,6 +206,11 @@ fn clusters_at_version_2_resume() {
 }
 
 #[test]
+fn clusters_with_a_whole_database_resume() {
+    open_all("databases");
+}
+
+#[test]
 fn clusters_with_an_index_and_the_newer_types_resume() {
     open_all("indexed");
 }

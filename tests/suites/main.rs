@@ -16,6 +16,7 @@ mod consistency;
 mod containers;
 mod damaged_log;
 mod data_files;
+mod databases;
 mod differential;
 mod disk_full;
 mod docs;

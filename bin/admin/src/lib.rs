@@ -16,7 +16,7 @@
 //!   probe/        one health check, for containers
 //!   verify/       compares the replicas with their primaries
 //!   import/       copies another server with read commands
-//!   members/      failover, scale, rebalance, drain, remove, recover and standby
+//!   members/      failover, scale, rebalance, drain, remove, recover, database and standby
 //! ```
 //!
 //! Architecture invariant: this crate is a RESP client. It holds no state that the deployment depends on, so a
@@ -45,7 +45,7 @@ use std::process::ExitCode;
 
 pub use self::backup::is_backup;
 pub use self::cli::redis_cli;
-use self::members::{failover, layout, recover, remove, standby};
+use self::members::{database, failover, layout, recover, remove, standby};
 pub use self::restore::{CommandLookup, RecordedCommand, check_backup};
 use self::status::history;
 
@@ -76,6 +76,9 @@ pub enum Task {
     Remove(remove::Flags),
     /// Continue after the quorum or a primary is lost for good
     Recover(recover::Flags),
+    /// List the databases of a cluster, make them whole or sharded, or move one
+    #[command(subcommand)]
+    Database(database::Action),
     /// Follow another site, switch roles with it, or take over from it
     #[command(subcommand)]
     Standby(standby::Action),
@@ -110,6 +113,7 @@ impl Task {
             Task::Drain(flags) => flags.common.guard(|| layout::drain(&flags)),
             Task::Remove(flags) => flags.common.guard(|| remove::run(&flags)),
             Task::Recover(flags) => flags.common.guard(|| recover::run(&flags)),
+            Task::Database(action) => database::run(&action),
             Task::Standby(action) => standby::run(&action),
             Task::Quarantine(action) => quarantine::run(&action, lookup),
             Task::Backup(flags) => backup::run(&flags),

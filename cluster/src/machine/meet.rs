@@ -310,6 +310,10 @@ impl Machine {
             (Some(_), false) => Some(group::join_direction(us, them)),
         };
         match direction {
+            Some(JoinDirection::WeJoin) if !self.topology().databases().homes().is_empty() => {
+                let refusal = Refusal::MergeLosesDatabase;
+                self.meets.fail(from, &refusal, &mut self.local);
+            }
             Some(JoinDirection::WeJoin) => self.start_join(sender, cluster),
             // Only an operator's MEET starts a merge, not a `Hello` from an unrelated cluster whose node has taken over
             // a member's address.

@@ -141,8 +141,14 @@ impl Machine {
         let moving = if is_moving { ours } else { theirs };
         let staying = if is_moving { theirs } else { ours };
         let lost = moving.settings().missing_from(staying.settings()).next();
-        if let Some(setting) = lost.map(ToString::to_string) {
-            let refusal = Refusal::MergeLosesSetting(setting);
+        let has_whole = [ours, theirs]
+            .iter()
+            .any(|it| !it.databases().homes().is_empty());
+        let kind = (has_whole && !moving.owned().is_empty()).then_some(Refusal::MergeLosesDatabase);
+        if let Some(refusal) = lost
+            .map(|it| Refusal::MergeLosesSetting(it.to_string()))
+            .or(kind)
+        {
             return self.meets.fail(from, &refusal, &mut self.local);
         }
         let Some(member) = theirs.member(from).filter(|_| is_moving) else {

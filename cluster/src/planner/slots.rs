@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use super::{Planner, ShardNodes};
 use crate::id::MigrationId;
 use crate::slot::SLOTS;
-use crate::topology::{MigrationPhase, MigrationRequest, PlanStep, slot_share};
+use crate::topology::{Migration, MigrationPhase, MigrationRequest, PlanStep, slot_share};
 
 /// Slots per migration. It bounds the work that a failure repeats, and the memory that is held twice.
 const BATCH_SLOTS: usize = 1024;
@@ -49,6 +49,9 @@ impl<'a> Planner<'a> {
                     .to_owned(),
             );
         }
+        if let Some(db) = topology.databases().closed() {
+            return self.report_blocker(format!("database {db} is changing its kind"));
+        }
         for shard in surplus.iter().filter(|shard| !shard.primary().is_ready()) {
             self.report_blocker(format!(
                 "the primary {} is not serving",
@@ -66,11 +69,15 @@ impl<'a> Planner<'a> {
         let is_idle = |shard: &ShardNodes<'_>| !active.iter().any(|it| it.involves(shard.id));
         sources.retain(|(shard, _)| is_idle(shard));
         targets.retain(|(shard, _)| is_idle(shard) && self.can_receive(shard));
+        if !topology.databases().homes().is_empty() {
+            // Shards that are too small for a database must not keep a larger one from its turn.
+            targets.sort_by_key(|(shard, _)| self.last_failure(shard).map(|it| it.updated_ms));
+        }
         let pairs = sources.into_iter().zip(targets);
         for ((source, excess), (target, deficit)) in
             pairs.take(CONCURRENT_MAX.saturating_sub(active.len()))
         {
-            self.migrate(source, target, excess.min(deficit).min(BATCH_SLOTS));
+            self.migrate(source, target, excess, deficit);
         }
     }
 
@@ -98,15 +105,17 @@ impl<'a> Planner<'a> {
         (sources, targets)
     }
 
+    /// Returns the last migration to `shard`, if it has failed.
+    fn last_failure(&self, shard: &ShardNodes<'_>) -> Option<&'a Migration> {
+        let mut all = self.topology.migrations().all();
+        let last = all.find(|it| it.target.shard == shard.id);
+        last.filter(|it| it.phase == MigrationPhase::Failed)
+    }
+
     /// Whether slots may move to `shard` now. Reports a recent failure that prevents it.
     fn can_receive(&mut self, shard: &ShardNodes<'_>) -> bool {
-        let last = self
-            .topology
-            .migrations()
-            .all()
-            .find(|it| it.target.shard == shard.id);
-        let recent = last.filter(|it| self.unix_ms.abs_diff(it.updated_ms) < BACKOFF_MS);
-        if let Some(failed) = recent.filter(|it| it.phase == MigrationPhase::Failed) {
+        let last = self.last_failure(shard);
+        if let Some(failed) = last.filter(|it| self.unix_ms.abs_diff(it.updated_ms) < BACKOFF_MS) {
             let reason = failed.last_error.as_deref().unwrap_or_default();
             self.report_blocker(format!(
                 "the last migration to {} failed, and is repeated after {} s: {reason}",
@@ -122,8 +131,25 @@ impl<'a> Planner<'a> {
             && (shard.holds_data || staying.len() >= self.shard_size())
     }
 
-    fn migrate(&mut self, source: &ShardNodes<'_>, target: &ShardNodes<'_>, count: usize) {
+    fn migrate(
+        &mut self,
+        source: &ShardNodes<'_>,
+        target: &ShardNodes<'_>,
+        excess: usize,
+        deficit: usize,
+    ) {
         let (owned, target) = (&self.topology.shards()[&source.id].slots, target.primary());
+        let homes = self.topology.databases().homes();
+        let (whole, others): (Vec<_>, Vec<_>) = owned
+            .iter()
+            .partition(|&slot| homes.database_in(slot).is_some());
+        // A whole database moves only if it must, and then first and alone: every target still has room for slots, so
+        // the next one is tried if this one cannot hold it.
+        let slots = match excess > others.len() {
+            true => &whole[..1],
+            false => &others[others.len() - excess.min(deficit).min(BATCH_SLOTS)..],
+        };
+        let count = slots.len();
         self.report_step(format!(
             "move {count} slot(s) from {} to {}",
             source.primary().label,
@@ -131,7 +157,7 @@ impl<'a> Planner<'a> {
         ));
         self.plan.steps.push(PlanStep::Migrate(MigrationRequest {
             id: MigrationId::new(self.ids.id()),
-            slots: owned.iter().skip(owned.len() - count).collect(),
+            slots: slots.iter().copied().collect(),
             target: target.id,
         }));
     }

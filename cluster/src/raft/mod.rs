@@ -88,7 +88,7 @@ pub(crate) struct Progress {
     pub(crate) has_changed: bool,
     /// Whether the Raft membership has changed.
     pub(crate) has_new_members: bool,
-    /// Whether the cluster-wide settings have changed.
+    /// Whether the cluster-wide settings or the databases have changed.
     pub(crate) has_new_settings: bool,
     /// Whether a committed entry is unreadable by this release, so that this node cannot continue.
     pub(crate) has_unreadable_entry: bool,
@@ -452,8 +452,10 @@ impl Engine {
                 };
                 let state = self.node.mut_store().state_mut();
                 let revision = state.topology.settings().revision;
+                let databases = state.topology.databases().clone();
                 let result = state.apply_request(&request);
-                progress.has_new_settings |= state.topology.settings().revision != revision;
+                progress.has_new_settings |= state.topology.settings().revision != revision
+                    || *state.topology.databases() != databases;
                 progress.results.extend(result);
                 progress.has_changed = true;
             }

@@ -356,11 +356,17 @@ fn lead(local: &Local<'_>, site: &Site, sighting: &Sighting, copies_settings: bo
     changes.extend((seeds != site.seeds).then_some(SiteChange::SetSeeds(seeds)));
     let report = sighting.report.as_deref();
     let peer = report.and_then(|report| report.site.as_ref());
-    let mut pairs = Vec::new();
+    let mut entries = Vec::new();
+    let databases = local.topology.databases();
+    let current = report.filter(|it| it.is_current);
+    let layout = current.map(|it| it.databases.clone().unwrap_or_default());
     match peer {
         Some(peer) if peer.epoch != site.epoch => {}
         Some(standby) if !site.is_standby() => {
-            changes.extend(pairing::copy_pairs(local, site, standby))
+            changes.extend(pairing::copy_pairs(local, site, standby));
+            let known = layout.filter(|_| current.is_some_and(|it| !it.is_announcing));
+            let copied = known.and_then(|it| databases.after_copy(&it));
+            entries.extend(copied.map(Change::Database));
         }
         _ => {
             changes.extend(
@@ -368,17 +374,20 @@ fn lead(local: &Local<'_>, site: &Site, sighting: &Sighting, copies_settings: bo
                     settings::copy_from_report(local.topology.settings(), report)
                 }),
             );
-            // Keys without their users must not count as a complete copy.
-            if site.copied_revision.is_some()
+            let copy = layout.and_then(|it| databases.copy_of(&it));
+            // Keys without their databases or their users must not count as a complete copy.
+            if copy.is_some() {
+                entries.extend(copy.filter(|_| copies_settings).map(Change::Database));
+            } else if site.copied_revision.is_some()
                 || report.is_none_or(|report| report.settings.is_some())
             {
-                pairs = pairing::choose_pairs(local, site, shards);
+                entries = pairing::choose_pairs(local, site, shards);
             }
         }
     }
     changes
         .into_iter()
         .map(|change| local.entry(change))
-        .chain(pairs)
+        .chain(entries)
         .collect()
 }

@@ -20,7 +20,6 @@ pub use self::coordinator::{Coordinator, Local, SiteStatus};
 pub use self::marker::{Marker, TRIM_TAG};
 pub use self::report::{Mismatch, Position, Report, Summary};
 pub use self::settings::parse_users;
-pub use self::settled::SETTLING_MS;
 use crate::history::History;
 use crate::id::ShardId;
 use crate::slot::SlotSet;
@@ -28,6 +27,8 @@ use crate::topology::{ExternalPrimary, PeerKind, PeerNode};
 
 /// Starts the reason of a link that the other site rejects during the handshake.
 pub const REFUSES_LINK: &str = "the other site refuses the link";
+/// The error of a link whose source cannot be followed, even with an operator's consent.
+pub const REUSED_ID: &str = "the source has resumed an older state under the same replication ID; it can be followed only after DEBUG CHANGE-REPL-ID on its primary";
 
 /// What one poll has shown of the other site.
 #[derive(Debug, Clone, Default)]

@@ -11,8 +11,8 @@ use crate::history::History;
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::slot::SlotSet;
 use crate::topology::{
-    ExternalPrimary, IpFamily, Kind, PeerKind, PeerNode, Settings, Site, SiteCause, SiteChange,
-    SiteRole, Switch, SwitchStage, Topology,
+    DatabaseLayout, ExternalPrimary, IpFamily, Kind, PeerKind, PeerNode, Settings, Site, SiteCause,
+    SiteChange, SiteRole, Switch, SwitchStage, Topology,
 };
 use crate::view::EndpointType;
 
@@ -31,6 +31,12 @@ pub struct Report {
     /// Whether the reply should have the settings, unless the sender has copied them.
     pub wants_settings: bool,
     pub settings: Option<Arc<Settings>>,
+    /// Missing if the sender's release has no databases in a cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) databases: Option<DatabaseLayout>,
+    /// Whether some node of the sender's site may not know that layout yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_announcing: bool,
 }
 
 /// A part of [`Site`].
@@ -72,6 +78,7 @@ pub enum Mismatch {
     Stranger,
     Taken,
     Detached,
+    Databases,
 }
 
 impl fmt::Display for Mismatch {
@@ -85,6 +92,7 @@ impl fmt::Display for Mismatch {
                 "it is another deployment or has been paired again; run `almandine standby detach` here to end the old pairing"
             }
             Mismatch::Taken => "it is already paired; run `almandine standby detach` there first",
+            Mismatch::Databases => "the standby runs a release without databases in a cluster; upgrade it",
             Mismatch::Detached => "it has ended the pairing or has not recorded it yet",
         })
     }
@@ -155,6 +163,8 @@ impl Report {
             position: None,
             wants_settings: false,
             settings: None,
+            databases: is_sharded.then(|| topology.databases().layout.clone()),
+            is_announcing: topology.databases().is_announcing(),
         }
     }
 
@@ -195,6 +205,10 @@ impl Report {
             return Err(Mismatch::Same);
         } else if self.is_sharded != is_sharded {
             return Err(Mismatch::Mode);
+        }
+        let uses_databases = topology.databases().layout != DatabaseLayout::default();
+        if uses_databases && topology.site().is_none() && self.databases.is_none() {
+            return Err(Mismatch::Databases);
         }
         let own = topology.site().filter(|site| site.epoch > 0);
         if own.is_some_and(|site| site.peer != PeerKind::Almandine(self.cluster)) {

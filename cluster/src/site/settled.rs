@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use crate::history::{History, Id};
 
 /// A write that the source has had for this long survives any failover that works as it should.
-pub const SETTLING_MS: u64 = 10_000;
+pub(super) const SETTLING_MS: u64 = 10_000;
 
 /// Where the source's stream was during its last moments in contact. The oldest mark comes first.
 #[derive(Debug, Default)]

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::ClientAddress;
 use super::{
-    Address, EmptyShardPolicy, ExternalPrimary, GoalChange, InSync, MigrationChange, Role,
-    SettingsUpdate, Shard, SiteChange, Topology,
+    Address, DatabaseChange, EmptyShardPolicy, ExternalPrimary, GoalChange, InSync,
+    MigrationChange, Role, SettingsUpdate, Shard, SiteChange, Topology,
 };
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
@@ -102,6 +102,8 @@ pub enum Change {
         change: Box<SiteChange>,
         at_ms: u64,
     },
+    /// Changes the number of databases, or the kind of one.
+    Database(DatabaseChange),
 }
 
 impl Change {
@@ -116,6 +118,7 @@ impl Change {
             Change::Migration { .. } | Change::Goal { .. } => Feature::Managed.version(),
             Change::SetClientAddress { .. } => Feature::ClientAddresses.version(),
             Change::Site { .. } => Feature::Sites.version(),
+            Change::Database(_) => Feature::Databases.version(),
             _ => ClusterVersion::BASE,
         }
     }
@@ -184,6 +187,7 @@ impl Topology {
             Change::Migration { change, at_ms } => self.change_migration(change, *at_ms),
             Change::Goal { change, at_ms } => self.change_goal(change, *at_ms),
             Change::Settings(update) => self.update_settings(update),
+            Change::Database(change) => change.apply_to(self),
             Change::AddSlots { node, slots } => self.add_slots(*node, slots),
             Change::DelSlots { slots } => self.del_slots(slots),
             Change::FlushSlots { node } => self.flush_slots(*node),
@@ -226,12 +230,17 @@ impl Topology {
         Ok(Applied::Done)
     }
 
-    /// Refuses CLUSTER SETSLOT for a slot in an atomic migration.
+    /// Refuses CLUSTER SETSLOT for a slot in an atomic migration, and for one that must move atomically.
     fn require_no_migration(&self, change: &Change) -> Result<(), Refusal> {
         match change {
-            Change::MarkMigrating { slot, .. } | Change::MarkImporting { slot, .. } => self
-                .migrations()
-                .require_stable(&SlotSet::from_iter([*slot])),
+            &Change::MarkMigrating { slot, .. } | &Change::MarkImporting { slot, .. } => {
+                match self.databases().database_in(slot) {
+                    Some(db) => Err(Refusal::WholeDatabase(slot, db)),
+                    None => self
+                        .migrations()
+                        .require_stable(&SlotSet::from_iter([slot])),
+                }
+            }
             Change::AssignSlots { slots, .. } => self.migrations().require_stable(slots),
             _ => Ok(()),
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Layout, Managed, Member, RaftId, Shard, Site, Topology};
+use super::{Databases, Layout, Managed, Member, RaftId, Shard, Site, Topology};
 use crate::id::{ClusterId, NodeId, ShardId};
 
 /// The fields of a [`Topology`], not checked yet.
@@ -24,12 +24,17 @@ pub(super) struct SerializedTopology {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     managed: Option<Managed>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    site: Option<Box<Site>>,
+    site: Option<Option<Box<Site>>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    databases: Option<Databases>,
 }
 
 impl From<Topology> for SerializedTopology {
     fn from(topology: Topology) -> SerializedTopology {
         let mut managed = Some(topology.managed).filter(|it| *it != Managed::default());
+        let site = managed.as_mut().and_then(|managed| managed.site.take());
+        let databases = managed.as_ref().map(|managed| managed.databases.clone());
+        let databases = databases.filter(|it| *it != Databases::default());
         SerializedTopology {
             cluster: topology.cluster,
             current_epoch: topology.current_epoch,
@@ -38,7 +43,8 @@ impl From<Topology> for SerializedTopology {
             shards: topology.shards,
             departed: topology.departed,
             layout: Some(topology.layout).filter(|it| it.is_some() || managed.is_some()),
-            site: managed.as_mut().and_then(|managed| managed.site.take()),
+            site: Some(site).filter(|it| it.is_some() || databases.is_some()),
+            databases,
             managed,
         }
     }
@@ -49,7 +55,11 @@ impl TryFrom<SerializedTopology> for Topology {
 
     fn try_from(image: SerializedTopology) -> Result<Topology, String> {
         let mut managed = image.managed.unwrap_or_default();
-        managed.site = image.site;
+        managed.site = image.site.flatten();
+        managed.databases = image.databases.unwrap_or_default();
+        if !managed.databases.is_valid() {
+            return Err("a database is out of range".to_owned());
+        }
         let topology = Topology {
             cluster: image.cluster,
             current_epoch: image.current_epoch,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClientAddress, Goal, Migrations, Settings, Site, Topology};
+use super::{ClientAddress, Databases, Goal, Migrations, Settings, Site, Topology};
 use crate::id::NodeId;
 use crate::version::ClusterVersion;
 
@@ -26,6 +26,9 @@ pub(super) struct Managed {
     /// Serialized after this struct, whose last field is optional.
     #[serde(skip)]
     pub(super) site: Option<Box<Site>>,
+    /// Serialized after `site`.
+    #[serde(skip)]
+    pub(super) databases: Databases,
 }
 
 impl Managed {

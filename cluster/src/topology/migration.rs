@@ -339,6 +339,7 @@ impl Topology {
         if self.migrations().get(id).is_some() {
             return Ok(());
         }
+        self.databases().require_settled()?;
         let source = self.sole_owner(slots)?;
         let target = MigrationSide {
             shard: self.migration_peer(source.shard, target)?,

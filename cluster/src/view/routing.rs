@@ -27,6 +27,7 @@ pub struct Routing {
     owned_slots: SlotSet,
     /// See [`Routing::serves`].
     served: SlotSet,
+    closed_database: Option<usize>,
     state: State,
     when_down: WhenDown,
 }
@@ -121,6 +122,7 @@ impl View<'_> {
             importing: SlotSet::default(),
             owned_slots: SlotSet::default(),
             served: SlotSet::default(),
+            closed_database: self.topology.databases().closed(),
             state,
             when_down,
         };
@@ -202,6 +204,12 @@ impl Routing {
     #[inline]
     pub fn serves(&self, slot: Slot) -> bool {
         self.served.contains(slot)
+    }
+
+    /// Whether `db` is changing its kind, so that no request for its keys may run.
+    #[inline]
+    pub fn is_closed(&self, db: usize) -> bool {
+        self.closed_database == Some(db)
     }
 
     /// Returns whether this node is a primary that owns slots.

@@ -15,6 +15,10 @@ cluster:
   replicas: 1
   # Empty nodes, which replace dead replicas and those in the wrong zone.
   spares: 0
+  # The number of databases. It cannot be lowered.
+  databases: 1
+  # The databases that live on one shard, such as [1, 2]. Each must be empty when it is added here.
+  wholeDatabases: []
 
 image:
   # Build the image from deploy/Containerfile and push it to your registry.

@@ -77,6 +77,14 @@ fn accesses_keyspace<H: Handlers>(command: &Command<H>) -> bool {
         || keys::has_keys(command)
 }
 
+/// Whether the command reads or deletes all keys of the selected database, as DBSIZE does.
+pub fn covers_selected<H: Handlers>(command: &Command<H>) -> bool {
+    command.keys.is_empty()
+        && command.databases == DatabaseSpec::Selected
+        && command.categories().contains(Acl::KEYSPACE)
+        && command.flags.intersects(Flags::READONLY | Flags::WRITE)
+}
+
 /// Returns the database into which MOVE or `COPY ... DB` writes, and the position of the key there.
 pub fn destination(args: Args<'_>) -> Option<(usize, usize)> {
     let (db_at, key_at) = if args.is(0, "move") {

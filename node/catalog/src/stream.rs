@@ -79,6 +79,9 @@ pub fn is_removal(args: Args<'_>) -> bool {
     matches!(args.get(0), Some(name @ [b'a'..=b'z', b'A'..=b'Z', ..]) if REMOVALS.contains(&name))
 }
 
+/// The argument of a PING in the transaction of a script that was killed after it had written.
+pub const ABORT_TAG: &[u8] = b"ALA1";
+
 /// Returns the position of the ID in an XADD request.
 pub fn entry_id_position(args: Args<'_>) -> Option<usize> {
     let is_any = |at, words: &[&str]| words.iter().any(|word| args.is(at, word));

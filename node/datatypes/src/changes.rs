@@ -58,8 +58,8 @@ pub struct Changes {
     pub marks_removals: bool,
 }
 
-/// For each time series that a request has named, the other keys that its rules have led to.
-pub type Links = BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>;
+/// For each time series that a request has named, with its database, the other keys that its rules have led to.
+pub type Links = BTreeMap<(usize, Vec<u8>), BTreeSet<Vec<u8>>>;
 
 /// Writes encoded as a Redis replication stream: RESP requests, with a SELECT whenever the database changes.
 #[derive(Debug, Default)]
@@ -120,10 +120,10 @@ impl Changes {
     }
 
     /// Records that a command for `key` also depends on `other`.
-    pub(crate) fn follow_link(&mut self, key: &[u8], other: &[u8]) {
+    pub(crate) fn follow_link(&mut self, db: usize, key: &[u8], other: &[u8]) {
         if let Some(links) = &mut self.links {
             links
-                .entry(key.to_vec())
+                .entry((db, key.to_vec()))
                 .or_default()
                 .insert(other.to_vec());
         }
@@ -172,6 +172,11 @@ impl Changes {
             write_request(command.iter().copied(), &mut self.rewritten);
             self.rewritten_count += 1;
         }
+    }
+
+    /// Makes the next commands of [`Changes::journal`] apply to `db`. The last call must select the request's database again.
+    pub fn journal_select(&mut self, db: usize) {
+        self.journal(&[b"SELECT", db.to_string().as_bytes()]);
     }
 
     /// Journals a command that gives `key` this value and no TTL, for a result that a replay could not compute.
@@ -341,18 +346,18 @@ impl Changes {
         }
     }
 
-    /// Records that `keys` were removed from database 0 because their entire hash slot was dropped. No keyspace events
+    /// Records that `keys` were removed from `db` because their entire hash slot was dropped. No keyspace events
     /// are sent.
-    pub fn unlinked(&mut self, keys: &[Vec<u8>]) {
+    pub fn unlinked(&mut self, db: usize, keys: &[Vec<u8>]) {
         self.total += keys.len() as u64;
-        keys.iter().for_each(|key| self.touch(0, key));
+        keys.iter().for_each(|key| self.touch(db, key));
         let name = self.removal(b"UNLINK");
         if let Some(writes) = self.writes.as_mut().filter(|_| !keys.is_empty()) {
             let command: Vec<&[u8]> = [name]
                 .into_iter()
                 .chain(keys.iter().map(Vec::as_slice))
                 .collect();
-            writes.append(0, command.into_iter());
+            writes.append(db, command.into_iter());
         }
     }
 
@@ -468,6 +473,12 @@ impl WriteBuffer {
     pub fn append_raw(&mut self, bytes: &[u8]) {
         self.has_client_writes = true;
         self.bytes.extend_from_slice(bytes);
+    }
+
+    /// Appends one encoded write that another node has made.
+    pub fn append_imported(&mut self, db: usize, request: &[u8]) {
+        self.write_prelude(db);
+        self.append_raw(request);
     }
 
     /// Empties the buffer and makes it collect writes to database 0 without a SELECT, for [`WriteBuffer::append_part`].

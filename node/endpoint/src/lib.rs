@@ -34,6 +34,9 @@ pub use self::scripts::ScriptPool;
 pub trait Routes {
     fn owner(&self, slot: Slot) -> Option<ShardId>;
 
+    /// Returns the slot of all keys in `db`, if it is whole.
+    fn whole_database(&self, db: usize) -> Option<Slot>;
+
     /// Returns the shards that own slots, each with the digest of its slots. The owner of the lowest slot, called the
     /// *home* shard, comes first.
     fn layout(&self) -> &[(ShardId, u64)];

@@ -1,6 +1,7 @@
 //! Combines the replies to the parts of a request.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use almandine_catalog::Args;
 use almandine_forwarding::policy::Merge;
@@ -171,26 +172,11 @@ fn newest(replies: &[Decoded<'_>], limit: usize, reply: &mut Reply<'_>) {
     entries.iter().for_each(|(_, bytes)| reply.encoded(bytes));
 }
 
-/// The keyspace section comes last, and a cluster has one database.
-fn info(replies: &[Decoded<'_>], reply: &mut Reply<'_>) -> Option<()> {
-    const TITLE: &str = "# Keyspace\r\n";
-    let texts: Vec<String> = replies
-        .iter()
-        .map(|(value, _)| value.text())
-        .collect::<Option<_>>()?;
-    let Some((others, _)) = texts[0].split_once(TITLE) else {
-        reply.encoded(replies[0].1);
-        return Some(());
-    };
+/// Combines the lines that the shards have for one database.
+fn add_up(lines: &[&str]) -> Option<String> {
     let mut totals: Vec<(&str, u128)> = Vec::new();
     let mut all_expires = 0;
-    for line in texts.iter().filter_map(|text| {
-        text.split_once(TITLE)?
-            .1
-            .lines()
-            .next()?
-            .strip_prefix("db0:")
-    }) {
+    for line in lines {
         let mut expires = 0;
         for (name, number) in line.split(',').filter_map(|field| field.split_once('=')) {
             let mut number = u128::from(number.parse::<u64>().ok()?);
@@ -206,22 +192,36 @@ fn info(replies: &[Decoded<'_>], reply: &mut Reply<'_>) -> Option<()> {
         }
         all_expires += expires;
     }
-    let field = |&(name, total): &(&str, u128)| {
-        format!(
-            "{name}={}",
-            if name == "avg_ttl" {
-                total / all_expires.max(1)
-            } else {
-                total
-            }
-        )
+    let field = |&(name, total): &(&str, u128)| match name {
+        "avg_ttl" => format!("{name}={}", total / all_expires.max(1)),
+        _ => format!("{name}={total}"),
     };
+    Some(Vec::from_iter(totals.iter().map(field)).join(","))
+}
+
+/// The keyspace section comes last.
+fn info(replies: &[Decoded<'_>], reply: &mut Reply<'_>) -> Option<()> {
+    const TITLE: &str = "# Keyspace\r\n";
+    let texts: Vec<String> = replies
+        .iter()
+        .map(|(value, _)| value.text())
+        .collect::<Option<_>>()?;
+    let Some((others, _)) = texts[0].split_once(TITLE) else {
+        reply.encoded(replies[0].1);
+        return Some(());
+    };
+    let mut databases = BTreeMap::<u32, Vec<&str>>::new();
+    let sections = texts
+        .iter()
+        .filter_map(|text| Some(text.split_once(TITLE)?.1));
+    for line in sections.flat_map(str::lines) {
+        if let Some((db, fields)) = line.strip_prefix("db").and_then(|it| it.split_once(':')) {
+            databases.entry(db.parse().ok()?).or_default().push(fields);
+        }
+    }
     let mut text = format!("{others}{TITLE}");
-    if !totals.is_empty() {
-        text += &format!(
-            "db0:{}\r\n",
-            Vec::from_iter(totals.iter().map(field)).join(",")
-        );
+    for (db, lines) in databases {
+        text += &format!("db{db}:{}\r\n", add_up(&lines)?);
     }
     match &replies[0].0 {
         Value::Verbatim(format, _) => reply.verbatim(format, text.as_bytes()),

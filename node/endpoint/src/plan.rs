@@ -1,5 +1,6 @@
 //! Chooses how the first requests of the backlog run.
 
+use almandine_catalog::databases::covers_selected;
 use almandine_catalog::{Args, Description, Flags, Traits, keys};
 use almandine_cluster::id::ShardId;
 use almandine_cluster::slot::{SLOTS, Slot};
@@ -26,6 +27,8 @@ pub(crate) struct Planner<'a> {
     pub(crate) backlog: &'a Backlog,
     pub(crate) session: &'a Session,
     pub(crate) policies: &'a Policies,
+    /// The slot of the selected database, if that is whole.
+    pub(crate) whole: Option<Slot>,
 }
 
 impl Planner<'_> {
@@ -34,6 +37,13 @@ impl Planner<'_> {
         let Some((command, policy)) = self.policies.resolve(args) else {
             return Route::Any;
         };
+        if let Some(slot) = self.whole
+            && !command.flags.contains(Flags::PUBSUB)
+            && policy.placement != Placement::Refused
+            && (!command.keys.is_empty() || covers_selected(command))
+        {
+            return Route::Ordered(slot);
+        }
         match policy.placement {
             Placement::Home => Route::Home,
             Placement::Any | Placement::Refused => Route::Any,
@@ -114,7 +124,14 @@ impl Planner<'_> {
             if count > 0 && (shard != chosen || is_local(&count)) {
                 break;
             }
-            let changes_session = !is_transaction && self.effects(count).contains(Effects::SESSION);
+            let changes_session = match is_transaction {
+                // The later requests may be for another database, also after a SELECT of an earlier batch.
+                true => {
+                    is_queued
+                        || (count..end).any(|request| self.backlog.args(request).is(0, "select"))
+                }
+                false => self.effects(count).contains(Effects::SESSION),
+            };
             (chosen, count) = (shard, end);
             if changes_session {
                 break;
@@ -137,7 +154,8 @@ impl Planner<'_> {
                 .options()
                 .watch
                 .map(|watch| watch.slot)
-                .or(keyed),
+                .or(keyed)
+                .or(self.whole),
             end,
         )
     }

@@ -18,6 +18,8 @@ pub struct Comparison {
     pub is_requested: bool,
     /// A standby follows a source that has lost writes after this offset, as a failover does, but no earlier ones.
     pub settled: u64,
+    /// The ID of an earlier [`Effect::RefuseId`].
+    pub reused_id: Option<Id>,
 }
 
 /// Proves that the data up to `offset` is at the source or in quarantine.
@@ -55,6 +57,9 @@ pub enum Effect {
     Inspect(Divergence),
     /// Keeps the data, and does not sync.
     Refuse(Divergence),
+    /// The source has resumed an older state under this ID, as from the snapshot of a virtual machine. Its offsets no
+    /// longer identify its writes, so any resync could splice two streams, here or on a replica.
+    RefuseId(Id),
     Quarantine(Divergence),
     /// With whether the streams have diverged.
     PrepareHealing(bool),
@@ -123,13 +128,18 @@ impl Attempt {
 impl Comparison {
     /// Decides about the data that the source lacks.
     fn protect(&self, divergence: Divergence) -> Effect {
-        let source_id = self.source_history.as_ref().map(History::id);
+        let theirs = self.source_history.as_ref();
+        let source_id = theirs.map(History::id);
+        let own_id = self.history.id_of_last_write(self.end);
+        let shrunk = source_id.filter(|&id| id == own_id && divergence != Divergence::None);
+        let reused = theirs.and_then(|it| self.reused_id.filter(|&id| it.has(id)));
         let follows = match self.source {
             Source::Standalone if self.is_requested => return Effect::Quarantine(Divergence::None),
             // A member's primary was chosen for its data. Sentinel expects a standalone replica to follow any primary.
             Source::Member | Source::Standalone => true,
             Source::External => self.is_requested,
-            // A virtual machine that has resumed from a snapshot may have passed this node's offset again.
+            _ if let Some(id) = reused.or(shrunk) => return Effect::RefuseId(id),
+            // It may have passed this node's offset again while this node restarted.
             Source::Site(Refusing) | Source::Foreign(Refusing)
                 if source_id == Some(self.history.id()) =>
             {

@@ -137,6 +137,19 @@ const renderSlots = ({ node, shards, deployment: { nodes, migrations } }) => {
   setText(byId('slots-note'), `${count(primaries.filter(isServing))} of ${integerFormat.format(SLOTS)} have a working primary${moving.length > 0 ? `, ${count(migrations)} moving (underlined)` : ''}`);
 };
 
+const renderDatabases = ({ shards, deployment: { nodes } }) => {
+  const reports = nodes.flatMap((node) => (node.summary?.databases ?? []).map((it) => ({ ...it, node })));
+  const numbers = [...new Set(reports.map((it) => it.number))].sort((a, b) => a - b);
+  byId('databases-section').hidden = numbers.length === 0;
+  patch(byId('databases'), numbers.map((number) => {
+    const own = reports.filter((it) => it.number === number), { home } = own[0];
+    const owner = nodes.find((it) => it.is_primary && shards[it.shard]?.ranges.some(([first, last]) => first <= home && home <= last));
+    const kind = home === null ? 'sharded' : `whole, on ${owner ? withHost(owner.address) : 'no shard'}`;
+    const keys = sum(own, (it) => (it.node.is_primary ? it.keys : 0));
+    const note = `${pluralize(keys, 'key')} · ${formatCount(sum(own, (it) => it.requests_per_s))} requests/s`;
+    return create('li', '', create('span', '', create('b', '', `Database ${number}`), ` ${kind}`), create('span', 'meta', note));
+  }));
+};
 const renderTransfers = ({ shards, deployment: { nodes, migrations } }) => {
   const item = (name, from, to, share, note) => create(
     'li', '', create('span', '', create('b', '', name), ` ${withHost(from)} → ${withHost(to)}`), progressBar(share), create('span', 'meta', note),
@@ -312,7 +325,7 @@ const render = (status) => {
   setText(byId('address'), `Served by ${withHost(node.address)}`);
   setText(byId('version'), node.version);
   setText(byId('readiness'), ready.ok ? `This node is ready: ${ready.reason}` : `This node is not ready: ${ready.reason}`);
-  for (const section of [renderOverview, renderTotals, renderSite, renderTransfers, renderCharts, renderSlots, renderNodes, renderEvents]) section(status);
+  for (const section of [renderOverview, renderTotals, renderSite, renderTransfers, renderCharts, renderSlots, renderDatabases, renderNodes, renderEvents]) section(status);
 };
 const setLinkState = (state, label) => {
   document.body.dataset.link = state;

@@ -1,17 +1,22 @@
 //! The numbered databases of one command thread.
 
 use std::mem;
+use std::sync::Arc;
 
 use super::{Db, LookupMode, Removed};
 use crate::access::Access;
 use crate::rdb;
-use crate::tables::Layout;
+use crate::tables::{Layout, SLOTS};
 use crate::tier::{Cleaner, Spiller};
 
 /// The numbered databases of one command thread.
 #[derive(Debug)]
 pub struct Databases {
     dbs: Vec<Db>,
+    layout: Layout,
+    seed: u64,
+    /// The database that [`Databases::cache_hash`] was last called for.
+    cached_db: usize,
     mode: LookupMode,
     tracks_created: bool,
     /// Bitmap of the databases borrowed mutably since [`Databases::take_accessed`]. Bit 63 covers all databases from 63
@@ -25,18 +30,74 @@ pub struct Databases {
 impl Databases {
     /// Creates `count` empty databases. `seed` protects against hash flooding.
     pub fn new(count: usize, layout: Layout, seed: u64) -> Self {
-        let dbs = (0..count as u64)
-            .map(|n| Db::new(layout, seed.wrapping_add(n)))
-            .collect();
-        Databases {
-            dbs,
+        let mut databases = Databases {
+            dbs: Vec::with_capacity(count),
+            layout,
+            seed,
+            cached_db: 0,
             mode: LookupMode::default(),
             tracks_created: false,
             borrowed: 0,
             swaps: 0,
             spiller: Spiller::default(),
             cleaner: Cleaner::default(),
+        };
+        databases.grow(count);
+        databases
+    }
+
+    /// Adds databases until there are `count`. Those with slots share a seed, so that a hash outlasts a SELECT.
+    pub fn grow(&mut self, count: usize) {
+        for number in self.dbs.len()..count {
+            let seed = match self.layout {
+                Layout::ByHash => self.seed.wrapping_add(number as u64),
+                Layout::BySlot(_) => self.seed,
+            };
+            self.dbs.push(Db {
+                tracks_created: self.tracks_created,
+                ..Db::new(self.layout, seed)
+            });
         }
+    }
+
+    /// Sets which databases are whole, and their slots. [`Databases::set_hidden`] must follow a change.
+    pub fn set_homes(&mut self, home_of: impl Fn(usize) -> Option<u16>) {
+        for (number, db) in self.dbs.iter_mut().enumerate() {
+            db.tables.set_home(home_of(number));
+        }
+    }
+
+    /// Replaces the set of hidden slots.
+    pub fn set_hidden(&mut self, is_hidden: &dyn Fn(u16) -> bool) {
+        let slots: Arc<[bool]> = (0..SLOTS as u16).map(is_hidden).collect();
+        let (slots, mut all) = (slots.contains(&true).then_some(slots), None);
+        for db in &mut self.dbs {
+            db.tables.set_hidden(match db.tables.home() {
+                Some(home) if is_hidden(home) => Some(Arc::clone(
+                    all.get_or_insert_with(|| vec![true; SLOTS].into()),
+                )),
+                Some(_) => None,
+                None => slots.clone(),
+            });
+        }
+    }
+
+    /// Returns the number of keys outside hidden slots.
+    pub fn visible_len(&self) -> usize {
+        self.iter().map(|db| db.tables.visible_len()).sum()
+    }
+
+    /// Adds up [`Tables::count_in_slot`](crate::Tables::count_in_slot) of all databases.
+    pub fn count_in_slot(&self, slot: u16) -> usize {
+        self.iter().map(|db| db.tables.count_in_slot(slot)).sum()
+    }
+
+    /// Returns a number that changes whenever a database that can have keys in some of the slots is emptied or replaced.
+    pub fn flushes_in(&self, has_slot: impl Fn(u16) -> bool) -> u64 {
+        let dbs = self
+            .iter()
+            .filter(|db| db.tables.home().is_none_or(&has_slot));
+        dbs.map(Db::flushes).sum()
     }
 
     pub fn count(&self) -> usize {
@@ -87,9 +148,11 @@ impl Databases {
     }
 
     /// Replaces the contents with those of `dataset` and returns the old data. Blocked clients stay registered and are
-    /// signalled for keys that now exist. `dataset` must have the same layout, and any extra databases in it must be
-    /// empty.
-    pub fn replace_with(&mut self, dataset: Databases) -> Vec<Removed> {
+    /// signalled for keys that now exist. `dataset` must have the same layout.
+    pub fn replace_with(&mut self, mut dataset: Databases) -> Vec<Removed> {
+        self.grow(dataset.count());
+        dataset.grow(self.count());
+        self.seed = dataset.seed;
         let old: Vec<Removed> = self.iter_mut().map(Db::take_all).collect();
         for (db, other) in self.iter_mut().zip(dataset.dbs) {
             db.replace_with(other);
@@ -121,13 +184,17 @@ impl Databases {
     /// the key's memory is reused.
     #[inline]
     pub fn cache_hash(&mut self, db: usize, key: &[u8], hash: u64) {
+        if self.cached_db != db {
+            self.clear_cached_hash();
+            self.cached_db = db;
+        }
         self.dbs[db].tables.cache_hash(key, hash);
     }
 
     /// Clears the hash stored by [`Databases::cache_hash`].
     #[inline]
-    pub fn clear_cached_hash(&mut self, db: usize) {
-        self.dbs[db].tables.clear_cached_hash();
+    pub fn clear_cached_hash(&mut self) {
+        self.dbs[self.cached_db].tables.clear_cached_hash();
     }
 
     /// Swaps the contents of two databases. Blocked clients stay with their database index and are signalled for keys

@@ -8,7 +8,7 @@ use std::ptr;
 use super::KeySize;
 use crate::entry::Entry;
 use crate::table::prefetch;
-use crate::tables::Tables;
+use crate::tables::{SLOTS, Tables};
 use crate::{Kind, Stored, Table};
 
 /// Entries that a full iteration prefetches together, so that their cache misses overlap.
@@ -32,20 +32,28 @@ impl Tables<Entry> {
     pub fn hides_key(&self, key: &[u8]) -> bool {
         self.hidden_len() > 0
             && self
-                .slot_of_hash(self.hash(key))
+                .table_slot(self.hash(key))
                 .is_some_and(|slot| self.is_hidden(slot))
     }
 
     /// Returns the number of keys in a slot, including expired ones not yet removed, or 0 without per-slot tables.
     pub fn count_in_slot(&self, slot: u16) -> usize {
-        self.visible_slot(slot).map_or(0, Table::len)
+        match self.home() {
+            Some(home) if home == slot => self.visible_len(),
+            Some(_) => 0,
+            None => self.visible_slot(slot).map_or(0, Table::len),
+        }
     }
 
     /// Returns up to `count` of the keys counted by [`Tables::count_in_slot`].
     pub fn keys_in_slot(&self, slot: u16, count: usize) -> Vec<Vec<u8>> {
-        let entries = self.visible_slot(slot).into_iter().flatten();
+        let tables = match self.home() {
+            Some(_) => 0..SLOTS as u16,
+            None => slot..slot + 1,
+        };
+        let entries = tables.filter_map(|it| self.visible_slot(it)).flatten();
         entries
-            .take(count)
+            .take(count.min(self.count_in_slot(slot)))
             .map(|entry| entry.key().to_vec())
             .collect()
     }
@@ -90,7 +98,7 @@ impl<'a> VisibleKeys<'a> {
         }
     }
 
-    /// Like [`Self::scan`], but within one slot.
+    /// Like [`Self::scan`], but within one slot of a sharded database.
     pub fn scan_slot(
         self,
         slot: u16,

@@ -145,10 +145,12 @@ impl Db {
     ) -> Vec<Vec<u8>> {
         let mut keys = Vec::new();
         loop {
-            let table = self.tables.slot(slot);
-            *cursor = table.map_or(0, |table| {
-                table.scan(*cursor, &mut |entry| keys.push(entry.key().to_vec()))
-            });
+            let visit = &mut |entry: &Entry| keys.push(entry.key().to_vec());
+            *cursor = match self.tables.home() {
+                Some(home) if home == slot => self.tables.scan(*cursor, visit),
+                Some(_) => 0,
+                None => (self.tables.slot(slot)).map_or(0, |table| table.scan(*cursor, visit)),
+            };
             if *cursor == 0 || keys.len() >= limit {
                 break;
             }

@@ -41,7 +41,7 @@ pub use cold::{ColdKeys, Thawed};
 pub use compaction::CompactionPass;
 pub use databases::Databases;
 pub use events::KeyEvents;
-pub use export::{KeyUse, SlotExport};
+pub use export::{DatasetExport, KeyUse};
 pub use field_expiry::{ExpiredFields, FieldExpiryIndex};
 pub use hidden::VisibleKeys;
 pub use iteration::Candidate;

@@ -7,7 +7,7 @@ impl Db {
     pub(super) fn replace_with(&mut self, mut other: Db) {
         self.snapshot.adopt(&mut other.tables, &other.snapshot);
         // Keep hiding from clients the slots that another cluster shard owns.
-        other.tables.set_hidden(&|slot| self.tables.is_hidden(slot));
+        other.tables.assign_like(&self.tables);
         self.tables = other.tables;
         self.field_expiry = other.field_expiry;
         self.labels = other.labels;

@@ -36,6 +36,8 @@ pub enum Layout {
 pub struct KeyHasher {
     pub(super) layout: Layout,
     pub(super) seed: u64,
+    /// See [`Tables::home`](super::Tables::home).
+    pub(super) home: Option<u16>,
 }
 
 impl KeyHasher {
@@ -54,9 +56,15 @@ impl KeyHasher {
         TableId::of_hash(hash).group
     }
 
-    /// Extracts the slot from a hash. Returns `None` without per-slot tables.
+    /// Returns the slot that a key with this hash belongs to, or `None` without per-slot tables.
     #[inline]
     pub fn slot(&self, hash: u64) -> Option<u16> {
+        self.home.or_else(|| self.table_slot(hash))
+    }
+
+    /// Returns the slot whose table has a key with this hash, also in a whole database.
+    #[inline]
+    pub(crate) fn table_slot(&self, hash: u64) -> Option<u16> {
         self.has_slots().then(|| TableId::of_hash(hash).slot())
     }
 

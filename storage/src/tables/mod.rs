@@ -5,6 +5,9 @@
 //!
 //! Architecture invariant: the caller supplies the function that maps keys to slots; see [`Layout`].
 //!
+//! A whole database has the same tables, although all its keys belong to one slot, its *home*. No key moves when a
+//! database changes its kind, and a node can load its files before it knows the kind.
+//!
 //! A record is "marked" if its key has a TTL. A "hidden" slot holds copies of keys that another shard owns, as during a
 //! slot import.
 
@@ -46,22 +49,20 @@ struct CachedHash {
 impl<R: Record> Tables<R> {
     /// Creates empty tables. `seed` protects against hash flooding.
     pub(crate) fn new(layout: Layout, seed: u64) -> Self {
-        let mut tables = Tables {
+        let home = None;
+        Tables {
             groups: Box::default(),
-            hasher: KeyHasher { layout, seed },
+            hasher: KeyHasher { layout, seed, home },
             cached_hash: CachedHash::default(),
             totals: Totals::default(),
             hidden: None,
-        };
-        if tables.hasher.has_slots() {
-            tables.allocate_groups();
         }
-        tables
     }
 
-    /// Creates empty tables with the same layout, seed and hidden slots.
+    /// Creates empty tables with the same layout, seed, home and hidden slots.
     pub(crate) fn empty_like(&self) -> Self {
         Tables {
+            hasher: self.hasher,
             hidden: self.hidden.clone(),
             ..Tables::new(self.hasher.layout, self.hasher.seed)
         }
@@ -117,22 +118,35 @@ impl<R: Record> Tables<R> {
             .is_some_and(|hidden| hidden[usize::from(slot)])
     }
 
-    /// Replaces the set of hidden slots, which random picks and active expiry skip. It outlasts flushes and full resyncs.
-    pub fn set_hidden(&mut self, is_hidden: &dyn Fn(u16) -> bool) {
-        if !self.hasher.has_slots() {
-            return;
-        }
-        let hidden: Arc<[bool]> = (0..SLOTS as u16).map(is_hidden).collect();
+    /// Returns the slot that all keys belong to, if the database is whole.
+    #[inline]
+    pub fn home(&self) -> Option<u16> {
+        self.hasher.home
+    }
+
+    pub(crate) fn set_home(&mut self, home: Option<u16>) {
+        self.hasher.home = home;
+    }
+
+    /// Replaces the set of hidden tables, which random picks and active expiry skip. It outlasts flushes and full resyncs.
+    pub(crate) fn set_hidden(&mut self, hidden: Option<Arc<[bool]>>) {
         let mut changed = Vec::new();
-        for (slot, &hides) in (0..).zip(&*hidden) {
-            if hides != self.is_hidden(slot) {
+        let slots = if self.len() == 0 { 0 } else { SLOTS as u16 };
+        for slot in 0..slots {
+            if hidden.as_ref().is_some_and(|it| it[usize::from(slot)]) != self.is_hidden(slot) {
                 changed.extend(self.take_slot(slot).map(|table| (slot, table)));
             }
         }
-        self.hidden = hidden.contains(&true).then_some(hidden);
+        self.hidden = hidden;
         for (slot, table) in changed {
             self.put(TableId::of_slot(slot), table);
         }
+    }
+
+    /// Takes over the home and the hidden slots of `other`.
+    pub(crate) fn assign_like(&mut self, other: &Self) {
+        self.set_home(other.home());
+        self.set_hidden(other.hidden.clone());
     }
 
     /// Adjusts a table's counts of records and marks.
@@ -223,10 +237,16 @@ impl<R: Record> Tables<R> {
         self.cached_hash = CachedHash::default();
     }
 
-    /// Extracts the slot from a hash. Returns `None` without per-slot tables.
+    /// See [`KeyHasher::slot`].
     #[inline]
     pub fn slot_of_hash(&self, hash: u64) -> Option<u16> {
         self.hasher.slot(hash)
+    }
+
+    /// See [`KeyHasher::table_slot`].
+    #[inline]
+    pub(crate) fn table_slot(&self, hash: u64) -> Option<u16> {
+        self.hasher.table_slot(hash)
     }
 
     #[inline]
@@ -327,9 +347,11 @@ impl<R: Record> Tables<R> {
     /// Without slots, the few headers stay in the cache.
     #[inline]
     pub fn prefetch_table(&self, hash: u64) {
-        if self.hasher.has_slots() {
-            let id = TableId::of_hash(hash);
-            self.groups[id.group].prefetch(id.index);
+        let id = TableId::of_hash(hash);
+        if self.hasher.has_slots()
+            && let Some(group) = self.groups.get(id.group)
+        {
+            group.prefetch(id.index);
         }
     }
 

@@ -1,10 +1,11 @@
-// ioredis and BullMQ with their default settings. Takes a port; see suites/endpoint/libraries.rs for the output.
+// ioredis and BullMQ with their default settings. Takes [DATABASE] PORT; see suites/endpoint/libraries.rs.
 
 const Redis = require('ioredis');
 const { Queue, QueueEvents, Worker } = require('bullmq');
 const { setTimeout: sleep } = require('node:timers/promises');
 
-const connection = { host: '127.0.0.1', port: Number(process.argv[2]) };
+const [port, db = 0] = process.argv.slice(2).map(Number).reverse();
+const connection = { host: '127.0.0.1', port, db };
 const redis = new Redis(connection);
 redis.on('error', (error) => console.log('ioredis', String(error)));
 redis.on('reconnecting', () => console.log('ioredis reconnects'));

@@ -1,4 +1,4 @@
-"""redis-py and Celery with their default settings. Takes a port; see suites/endpoint/libraries.rs for the output."""
+"""redis-py and Celery with their default settings. Takes [DATABASE] PORT; see suites/endpoint/libraries.rs."""
 
 import itertools
 import logging
@@ -10,9 +10,9 @@ import redis
 from celery import Celery
 from celery.contrib.testing.worker import start_worker
 
-URL = f"redis://127.0.0.1:{sys.argv[1]}/0"
+URL = f"redis://127.0.0.1:{sys.argv[-1]}/{sys.argv[1] if len(sys.argv) > 2 else 0}"
 app = Celery("application", broker=URL, backend=URL)
-client = redis.Redis(port=int(sys.argv[1]))
+client = redis.Redis(port=int(sys.argv[-1]), db=int(URL.rpartition("/")[2]))
 
 
 def report(line):

@@ -21,7 +21,7 @@ use self::nodes::{Nodes, Stop};
 /// Brings nodes of the given binary into the state that is captured.
 type Scenario = fn(&Path) -> Nodes;
 
-const SCENARIOS: [(&str, Scenario); 8] = [
+const SCENARIOS: [(&str, Scenario); 9] = [
     ("standalone", standalone),
     ("cluster", cluster),
     ("failover", failover),
@@ -30,6 +30,7 @@ const SCENARIOS: [(&str, Scenario); 8] = [
     ("managed", managed),
     ("indexed", indexed),
     ("switched", switched),
+    ("databases", databases),
 ];
 
 fn main() -> ExitCode {
@@ -112,6 +113,23 @@ fn managed(binary: &Path) -> Nodes {
     nodes.expect("CONFIG GET maxmemory = maxmemory 1073741824");
     nodes.expect("AUTH golden golden = OK");
     nodes.expect("CLUSTER LAYOUT PAUSE = OK");
+    nodes
+}
+
+/// Cluster version 15: a primary and its replica with four databases, of which database 0 is whole.
+fn databases(binary: &Path) -> Nodes {
+    let args = "--appendonly yes --cluster-enabled yes --cluster-databases 4";
+    let mut nodes = Nodes::start(binary, 2, args);
+    nodes.run(0, "CLUSTER ADDSLOTSRANGE 0 16383");
+    nodes.meet(1);
+    nodes.replicate(1, 0);
+    nodes.wait_for(0, "INFO cluster", "cluster_databases:4");
+    let id = nodes.run(0, "CLUSTER MYID");
+    nodes.run(0, &format!("CLUSTER DATABASE WHOLE 0 {id}"));
+    nodes.write(0, "a", &[1]);
+    nodes.write(0, "b", &[1]);
+    nodes.expect("EXISTS {a} {b} = 0");
+    nodes.expect("SELECT 3 = OK");
     nodes
 }
 

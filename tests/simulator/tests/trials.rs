@@ -49,7 +49,7 @@ simulations! {
     }
 
     fn migrations_survive_every_crash_point() {
-        pass("crash-points --only migration,key-migration");
+        pass("crash-points --only migration,key-migration,database-kind/aof/durable");
     }
 
     fn the_endpoint_hides_every_crash_point() {
@@ -130,6 +130,7 @@ simulations! {
             ("EarlyPosition", "crash-points --only full-resync/aof/durable --points send", "differs from its primary"),
             ("SkippedQuarantine", "crash-points --only quarantine/aof/async --points last", "in no quarantine file"),
             ("EarlyDeletion", "crash-points --only migration/snapshots/async --points power", "must be Present"),
+            ("ForgottenDatabase", "crash-points --only migration/aof/durable --points last", "must be Present"),
             ("EarlyAcknowledgement", "crash-points --only quarantine/aof/durable --points last", "must be Present"),
             ("IgnoredReceipt", "crash-points --only endpoint-requests/none --points forwarded", "not linearizable"),
             ("UnreadableFrame", "crash-points --only rolling-cluster/aof/durable --points last", "needs cluster version 10"),

@@ -6,6 +6,8 @@ use almandine_tests::process::LinkFault;
 
 use super::deployment::{Deployment, FAST_DETECTION, Fault, durable, slot};
 
+const CROSS_SLOT: &str = "-CROSSSLOT Keys in request don't hash to the same slot. Use hash tags, or a whole database; see `almandine database whole`";
+
 /// Moves the slots from `first` to `last` to `shard`.
 fn migrate(cluster: &Deployment, shard: usize, first: usize, last: usize) {
     let target = cluster.primary(shard);
@@ -29,14 +31,8 @@ fn commands_are_routed_split_or_sent_to_all_shards() {
         ("EXISTS A1 B1 B1 none", "3"),
         ("DBSIZE", "3"),
         ("KEYS *2", "[A2]"),
-        (
-            "RENAME A1 B2",
-            "-CROSSSLOT Keys in request don't hash to the same slot",
-        ),
-        (
-            "MSETNX A3 1 B3 1",
-            "-CROSSSLOT Keys in request don't hash to the same slot",
-        ),
+        ("RENAME A1 B2", CROSS_SLOT),
+        ("MSETNX A3 1 B3 1", CROSS_SLOT),
         ("EVAL \"return redis.call('incr', KEYS[1])\" 1 B1", "3"),
         ("MULTI", "OK"),
         ("INCR B1", "QUEUED"),
@@ -45,10 +41,7 @@ fn commands_are_routed_split_or_sent_to_all_shards() {
         ("MULTI", "OK"),
         ("INCR A1", "QUEUED"),
         ("INCR B1", "QUEUED"),
-        (
-            "EXEC",
-            "-CROSSSLOT Keys in request don't hash to the same slot",
-        ),
+        ("EXEC", CROSS_SLOT),
         ("DEL A2 B2 none", "2"),
         ("MGET A1 B1", "[1, 4]"),
         ("FLUSHALL", "OK"),

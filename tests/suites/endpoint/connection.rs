@@ -7,13 +7,13 @@ use almandine_tests::transcript::words;
 
 use super::TIMEOUT;
 
-pub(super) struct Connection {
+pub(crate) struct Connection {
     pub(super) client: Client,
 }
 
 impl Connection {
     #[track_caller]
-    pub(super) fn open(address: SocketAddr) -> Connection {
+    pub(crate) fn open(address: SocketAddr) -> Connection {
         let mut client = Client::connect(address).expect("the port is open");
         client.timeout(TIMEOUT);
         Connection { client }
@@ -21,7 +21,7 @@ impl Connection {
 
     /// Runs requests that must succeed.
     #[track_caller]
-    pub(super) fn after(mut self, lines: &[&str]) -> Connection {
+    pub(crate) fn after(mut self, lines: &[&str]) -> Connection {
         for line in lines {
             let reply = self.call(line);
             assert!(!reply.starts_with('-'), "{line}: {reply}");
@@ -31,13 +31,13 @@ impl Connection {
 
     /// Sends a request that is quoted as in a transcript.
     #[track_caller]
-    pub(super) fn send(&mut self, line: &str) {
+    pub(crate) fn send(&mut self, line: &str) {
         self.client.send(&split(line)).expect(line);
     }
 
     /// Sends a pipeline in one packet.
     #[track_caller]
-    pub(super) fn send_together(&mut self, lines: &[&str]) {
+    pub(crate) fn send_together(&mut self, lines: &[&str]) {
         let mut bytes = Vec::new();
         lines
             .iter()
@@ -46,22 +46,22 @@ impl Connection {
     }
 
     #[track_caller]
-    pub(super) fn receive(&mut self) -> String {
+    pub(crate) fn receive(&mut self) -> String {
         show(&self.client.receive().expect("a reply or a message"))
     }
 
     #[track_caller]
-    pub(super) fn value(&mut self, line: &str) -> Value {
+    pub(crate) fn value(&mut self, line: &str) -> Value {
         self.client.call(&split(line)).expect(line)
     }
 
     #[track_caller]
-    pub(super) fn call(&mut self, line: &str) -> String {
+    pub(crate) fn call(&mut self, line: &str) -> String {
         show(&self.value(line))
     }
 
     #[track_caller]
-    pub(super) fn pipeline(&mut self, lines: &[String]) -> Vec<Value> {
+    pub(crate) fn pipeline(&mut self, lines: &[String]) -> Vec<Value> {
         let requests: Vec<_> = lines.iter().map(|line| split(line)).collect();
         self.client
             .pipeline(&requests)
@@ -69,26 +69,26 @@ impl Connection {
     }
 
     #[track_caller]
-    pub(super) fn check(&mut self, line: &str, expected: &str) {
+    pub(crate) fn check(&mut self, line: &str, expected: &str) {
         assert_eq!(self.call(line), expected, "{line}");
     }
 
     #[track_caller]
-    pub(super) fn check_contains(&mut self, line: &str, part: &str) {
+    pub(crate) fn check_contains(&mut self, line: &str, part: &str) {
         let reply = self.call(line);
         assert!(reply.contains(part), "{line}: no {part:?} in {reply}");
     }
 
     /// Checks that the server closes the connection without sending anything more.
     #[track_caller]
-    pub(super) fn check_closed(&mut self) {
+    pub(crate) fn check_closed(&mut self) {
         let rest = self.client.until_closed().expect("the connection closes");
         assert_eq!(show(&Value::Array(rest)), "[]");
     }
 
     /// Runs a command like SCAN. Returns the next cursor and the elements.
     #[track_caller]
-    pub(super) fn page(&mut self, command: &str, cursor: u64) -> (u64, Vec<String>) {
+    pub(crate) fn page(&mut self, command: &str, cursor: u64) -> (u64, Vec<String>) {
         let reply = self.value(&format!("{command} {cursor} COUNT 50"));
         let Some([next, Value::Array(elements)]) = &reply
             .clone()
@@ -103,7 +103,7 @@ impl Connection {
 
     /// Returns the elements of all pages from `cursor` on.
     #[track_caller]
-    pub(super) fn scan(&mut self, command: &str, mut cursor: u64) -> Vec<String> {
+    pub(crate) fn scan(&mut self, command: &str, mut cursor: u64) -> Vec<String> {
         let mut found = Vec::new();
         loop {
             let (next, elements) = self.page(command, cursor);

@@ -2,7 +2,7 @@
 
 mod access;
 mod clusters;
-mod connection;
+pub(crate) mod connection;
 mod deployment;
 mod failovers;
 mod handover;

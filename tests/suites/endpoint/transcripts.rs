@@ -1,11 +1,14 @@
-//! Runs the command transcripts through the endpoint of a replica. `transcripts/endpoint.txt` lists the exceptions.
+//! Runs the command transcripts through the endpoint of a group, and in the whole databases of a cluster.
+//! `transcripts/endpoint.txt` lists the exceptions of both, and `whole.txt` the further ones of the cluster.
 
 use std::collections::BTreeSet;
 
+use almandine_tests::cluster::Plan;
 use almandine_tests::resp::Protocol;
 use almandine_tests::transcript::{Section, Transcript};
 
 use super::deployment::{Deployment, durable};
+use crate::operator::fixture::run;
 use crate::transcripts::{directory, files};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,9 +50,9 @@ struct Exceptions {
 }
 
 impl Exceptions {
-    fn read() -> Exceptions {
-        let text =
-            std::fs::read_to_string(directory().join("endpoint.txt")).expect("the exceptions");
+    fn read(files: &[&str]) -> Exceptions {
+        let read = |file| std::fs::read_to_string(directory().join(file)).expect("the exceptions");
+        let text = String::from_iter(files.iter().map(read));
         let lines = text
             .lines()
             .filter(|line| !line.is_empty() && !line.starts_with('#'));
@@ -83,8 +86,27 @@ impl Exceptions {
 }
 
 /// The transcripts expect the default parameters.
+fn plan() -> Plan {
+    durable(&["--ack-mode", "async", "--appendonly", "no"])
+}
+
+/// Database 0 is on the first shard, which also runs the commands without keys, and the others are on the other two.
+fn start_cluster() -> Deployment {
+    let cluster = Deployment::cluster(plan().args(&["--cluster-databases", "16"]), 3, 0);
+    let numbers = Vec::from_iter((0..16).map(|db| db.to_string())).join(" ");
+    for numbers in [format!("0 --on {}", cluster.nodes.id(0)), numbers] {
+        run(
+            cluster.nodes.port(0),
+            &format!("database whole --wait {numbers}"),
+        )
+        .success();
+    }
+    (0..=cluster.witness).for_each(|node| _ = cluster.nodes.call_ok(node, "DEBUG PAUSE-CRON 1"));
+    cluster
+}
+
 fn start_group() -> Deployment {
-    let mut group = Deployment::group(durable(&["--ack-mode", "async", "--appendonly", "no"]));
+    let mut group = Deployment::group(plan());
     // On a slow host, the largest values hold the replicas up.
     group
         .nodes
@@ -96,10 +118,14 @@ fn start_group() -> Deployment {
     group
 }
 
-fn run_all(protocol: Protocol) {
-    let mut group = start_group();
+fn run_all(protocol: Protocol, start: fn() -> Deployment, exceptions: &[&str]) {
+    let mut group = start();
+    let entry = match group.shards {
+        1 => group.replica(0),
+        _ => group.witness,
+    };
     let identity = group.nodes.node(0).identity();
-    let mut exceptions = Exceptions::read();
+    let mut exceptions = Exceptions::read(exceptions);
     let (mut passed, mut requests, mut differing, mut skipped, mut failed) = (0, 0, 0, 0, 0);
     for file in files() {
         let transcript = Transcript::read(&file).expect("a valid transcript");
@@ -109,7 +135,7 @@ fn run_all(protocol: Protocol) {
                 skipped += 1;
                 continue;
             }
-            let failure = match section.check(protocol, group.nodes.endpoint(group.replica(0))) {
+            let failure = match section.check(protocol, group.nodes.endpoint(entry)) {
                 Ok(mut mismatches) => {
                     differing += mismatches
                         .extract_if(.., |found| {
@@ -131,7 +157,7 @@ fn run_all(protocol: Protocol) {
                     section.title
                 );
                 // The section may have left settings behind that would fail later ones.
-                group = start_group();
+                group = start();
             }
         }
     }
@@ -148,10 +174,19 @@ fn run_all(protocol: Protocol) {
 
 #[test]
 fn the_endpoint_of_a_replica_matches_in_resp2() {
-    run_all(Protocol::Resp2);
+    run_all(Protocol::Resp2, start_group, &["endpoint.txt"]);
 }
 
 #[test]
 fn the_endpoint_of_a_replica_matches_in_resp3() {
-    run_all(Protocol::Resp3);
+    run_all(Protocol::Resp3, start_group, &["endpoint.txt"]);
+}
+
+#[test]
+fn the_whole_databases_of_a_cluster_match() {
+    run_all(
+        Protocol::Resp3,
+        start_cluster,
+        &["endpoint.txt", "whole.txt"],
+    );
 }

@@ -15,7 +15,7 @@ mod memory;
 mod messages;
 mod mock_bucket;
 mod object_storage;
-mod point_in_time;
+pub(crate) mod point_in_time;
 mod recover;
 mod roles;
 mod routing;

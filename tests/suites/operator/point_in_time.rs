@@ -16,13 +16,13 @@ use crate::operator::fixture::{
     wait_for_text, with_role,
 };
 
-struct Recorder<'a> {
+pub(crate) struct Recorder<'a> {
     process: BackgroundProcess,
     dir: &'a Directory,
 }
 
 impl<'a> Recorder<'a> {
-    fn start(dir: &'a Directory, port: u16, flags: &str) -> Self {
+    pub(crate) fn start(dir: &'a Directory, port: u16, flags: &str) -> Self {
         let line = format!(
             "backup {} --follow --node {port} --connect-timeout 20 {flags}",
             path(dir, "series")
@@ -36,7 +36,7 @@ impl<'a> Recorder<'a> {
     }
 
     /// Waits for a point after now, and returns the command that restores it. `write` keeps the recorder from idling.
-    fn mark(&self, write: impl Fn()) -> String {
+    pub(crate) fn mark(&self, write: impl Fn()) -> String {
         let now = SystemTime::UNIX_EPOCH
             .elapsed()
             .expect("a time")

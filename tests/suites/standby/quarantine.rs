@@ -7,7 +7,7 @@ use std::{fs, thread};
 
 use almandine_storage::Rng;
 use almandine_tests::process::Directory;
-use almandine_tests::resp::{Client, Value};
+use almandine_tests::resp::{Client, Value, encode_request};
 use almandine_tests::seed;
 use serde_json::Value as Json;
 
@@ -180,9 +180,11 @@ fn restore_random_writes([mut old, mut new]: [Site; 2], keeps_stream: bool) {
     }
     let promoted = contents(&new);
     old.await_sync();
-    let planned = report(&old, "apply --all --dry-run");
+    let unproven = keys_with(&report(&old, "apply --all --dry-run"), "restore");
+    assert_eq!(unproven.is_empty(), !keeps_stream, "{unproven:?}");
+    let planned = report(&old, "apply --all --unchanged --dry-run");
     assert_eq!(contents(&new), promoted);
-    let applied = report(&new, "apply --all");
+    let applied = report(&new, "apply --all --unchanged");
     assert_eq!(planned, applied);
     let (conflicts, now) = (keys_with(&applied, "conflict"), contents(&new));
     assert!(
@@ -203,7 +205,7 @@ fn restore_random_writes([mut old, mut new]: [Site; 2], keeps_stream: bool) {
             assert_eq!(found, lost, "{key} was not restored");
         }
     }
-    let repeated = report(&old, "apply --all");
+    let repeated = report(&old, "apply --all --unchanged");
     assert_eq!(
         (keys_with(&repeated, "conflict"), contents(&new)),
         (conflicts, now)
@@ -365,7 +367,12 @@ fn a_snapshot_restores_only_the_keys_that_differ_and_can_be_exported_and_dropped
         (&"snapshot".into(), &"standby".into())
     );
     let id = file["id"].as_str().unwrap();
-    let applied = report(&new, &format!("apply {id}"));
+    assert_refused(
+        new.port(0),
+        &format!("quarantine apply {id}"),
+        "--key-by-key",
+    );
+    let applied = report(&new, &format!("apply {id} --key-by-key"));
     assert_eq!(
         Vec::from_iter(keys_with(&applied, "restore")),
         ["changed", "lost"]
@@ -406,7 +413,7 @@ fn a_file_of_an_earlier_release_deletes_nothing_and_restores_missing_keys_on_req
     let name = format!("{0}-{0}-10-99-5.resp", "a".repeat(40));
     let mut bytes = Vec::new();
     for line in "DEL session;SET taken w;SET lost v;INCR n;XADD s 5-0 f old".split(';') {
-        almandine_tests::resp::encode_request(&Vec::from_iter(line.split(' ')), &mut bytes);
+        encode_request(&Vec::from_iter(line.split(' ')), &mut bytes);
     }
     fs::create_dir(site.dir(0).path("quarantine")).unwrap();
     fs::write(site.dir(0).path("quarantine").join(name), bytes).unwrap();
@@ -423,6 +430,44 @@ fn a_file_of_an_earlier_release_deletes_nothing_and_restores_missing_keys_on_req
         ["n", "session", "taken"]
     );
     assert_eq!(site.call(0, "XLEN s"), Value::Integer(2));
+}
+
+#[test]
+fn a_deletion_is_restored_only_if_its_primary_would_have_spelled_an_eviction_differently() {
+    for (suffix, kept) in [("aaaaaaaa", 1), ("a13a4d01", 0)] {
+        let site = Site::group(plan(), 1);
+        send(&site, "SET cached v");
+        let id = "a".repeat(32) + suffix;
+        let mut files = [(); 3].map(|()| Vec::new());
+        let fork = site.call(0, "INFO replication").text().unwrap();
+        let field = |name| {
+            almandine_protocol::info_field(&fork, name)
+                .unwrap()
+                .to_owned()
+        };
+        let (shared, from) = (field("master_replid"), field("master_repl_offset"));
+        let header = format!("{shared}:{from},{id}:99999");
+        let [writes, _, after] = &mut files;
+        encode_request(&["DEL", "cached"], writes);
+        encode_request(&["ECHO", &header], after);
+        encode_request(&["UNLINK", "cached"], after);
+        plant(&site, &format!("{id}-{id}-{from}-99999-5.resp"), files);
+        report(&site, "apply --all");
+        assert_eq!(site.call(0, "EXISTS cached"), Value::Integer(kept));
+    }
+}
+
+/// Gives the node a quarantine file, with the states before and after its writes.
+fn plant(site: &Site, name: &str, files: [Vec<u8>; 3]) {
+    let places = [
+        ("quarantine", ""),
+        ("quarantine-states", ".before"),
+        ("quarantine-states", ".after"),
+    ];
+    for ((dir, suffix), bytes) in places.into_iter().zip(files) {
+        fs::create_dir_all(site.dir(0).path(dir)).unwrap();
+        fs::write(site.dir(0).path(dir).join(format!("{name}{suffix}")), bytes).unwrap();
+    }
 }
 
 #[test]
@@ -468,18 +513,12 @@ fn the_files_and_states_of_release_0_8_8_stay_readable() {
     let site = Site::group(plan(), 1);
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/data/golden/quarantine-1");
     let name = format!("{0}-{0}-10-99-5.resp", "a".repeat(40));
-    for (source, dir, suffix) in [
-        ("writes.resp", "quarantine", ""),
-        ("before.resp", "quarantine-states", ".before"),
-        ("after.resp", "quarantine-states", ".after"),
-    ] {
-        fs::create_dir_all(site.dir(0).path(dir)).unwrap();
-        fs::copy(
-            golden.join(source),
-            site.dir(0).path(dir).join(format!("{name}{suffix}")),
-        )
-        .unwrap();
-    }
+    let read = |name| fs::read(golden.join(name)).unwrap();
+    plant(
+        &site,
+        &name,
+        ["writes.resp", "before.resp", "after.resp"].map(read),
+    );
     site.write("XADD stream 9-0 n new");
     let applied = report(&site, "apply --all --missing");
     assert_eq!(

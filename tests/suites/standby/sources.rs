@@ -1,6 +1,10 @@
 //! Sources that are set up in less usual ways, and what following them must not do to them.
 
-use std::fs;
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::{fs, thread};
 
 use almandine_tests::process::{Directory, Proxy, Server, ServerBuilder, ServerProcess};
 use almandine_tests::resp::{Client, Value};
@@ -102,6 +106,60 @@ fn a_source_with_a_new_replication_id_is_not_said_to_lack_data() {
     });
     standby.follow(&source.address().to_string());
     standby.await_keys(2);
+}
+
+/// Forwards connections. While `is_rewound` is set, INFO has a replication offset of 0.
+fn rewinding_proxy(server: SocketAddr, is_rewound: Arc<AtomicBool>) -> SocketAddr {
+    const FIELD: &[u8] = b"master_repl_offset:";
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let serve = move |mut client: TcpStream| -> io::Result<()> {
+        let (mut server, mut chunk) = (TcpStream::connect(server)?, [0; 1 << 16]);
+        let mut requests = (client.try_clone()?, server.try_clone()?);
+        thread::spawn(move || io::copy(&mut requests.0, &mut requests.1));
+        while let Ok(length @ 1..) = server.read(&mut chunk) {
+            let at = chunk[..length]
+                .windows(FIELD.len())
+                .position(|it| it == FIELD);
+            if let Some(at) = at.filter(|_| is_rewound.load(Relaxed)) {
+                let digits = chunk[at + FIELD.len()..].iter_mut();
+                (digits.take_while(|it| it.is_ascii_digit())).for_each(|it| *it = b'0');
+            }
+            client.write_all(&chunk[..length])?;
+        }
+        client.shutdown(Shutdown::Both)
+    };
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let serve = serve.clone();
+            thread::spawn(move || serve(client));
+        }
+    });
+    address
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_source_that_resumes_an_older_state_under_its_id_is_followed_only_with_a_new_one() {
+    let (source, standby) = (redis(&[]), standby(&[]));
+    call(&source, "SET key0 0");
+    let is_rewound = Arc::new(AtomicBool::new(false));
+    let address = rewinding_proxy(source.address(), is_rewound.clone());
+    standby.follow(&address.to_string());
+    call(&source, "SET key1 1");
+    standby.await_keys(2);
+    is_rewound.store(true, Relaxed);
+    call(&source, "CLIENT KILL TYPE replica");
+    standby.await_that("the refusal", || standby.field(0, "site_link") == "refused");
+    is_rewound.store(false, Relaxed);
+    call(&source, "SET key2 2");
+    let line = format!("standby follow --from {address}");
+    assert_refused(standby.port(0), &line, "DEBUG CHANGE-REPL-ID");
+    standby.await_keys(2);
+    call(&source, "DEBUG CHANGE-REPL-ID");
+    standby.follow(&address.to_string());
+    standby.await_keys(3);
+    assert!(standby.files_in(0, "quarantine").contains("key1"));
 }
 
 #[test]

@@ -126,9 +126,14 @@ impl Saved {
             bytes,
         } = self;
         let path = dir.join(&name);
-        let Scanned { sha256, keys } = scan(&path, bytes, &slots, bar, |item| {
+        let Scanned {
+            sha256,
+            keys,
+            homes,
+        } = scan(&path, bytes, &slots, bar, |item, homes| {
             if let Item::Entry(entry) = item {
-                sample.add(entry.db, entry.key, entry.expire_at.map(Time));
+                let slot = homes.slot(entry.db as usize, entry.key);
+                sample.add(entry.db, entry.key, slot, entry.expire_at.map(Time));
             }
             Ok(())
         })?;
@@ -139,6 +144,7 @@ impl Saved {
             sha256,
             keys,
             slots,
+            has_whole_databases: !homes.is_empty(),
             position: read_position(&path, bytes)?,
         };
         Ok(Base { position, file })

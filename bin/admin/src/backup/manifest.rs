@@ -15,6 +15,8 @@ use crate::time::Time;
 
 pub(crate) const NAME: &str = "manifest.json";
 const VERSION: u32 = 1;
+/// Earlier releases would take the slots of such keys from their names, and leave most of them out.
+const VERSION_WITH_WHOLE_DATABASES: u32 = 2;
 /// Enough for one file per slot.
 const SIZE_MAX: u64 = 16 << 20;
 
@@ -47,6 +49,9 @@ pub(crate) struct ShardFile {
     /// The replication history in the file's header.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) position: Option<Position>,
+    /// Decides about the version of a new manifest.
+    #[serde(skip)]
+    pub(super) has_whole_databases: bool,
 }
 
 impl ShardFile {
@@ -69,7 +74,10 @@ impl Manifest {
         sample: Sample,
     ) -> Manifest {
         Manifest {
-            format_version: VERSION,
+            format_version: match files.iter().any(|it| it.has_whole_databases) {
+                true => VERSION_WITH_WHOLE_DATABASES,
+                false => VERSION,
+            },
             started_at,
             files,
             settings,
@@ -140,8 +148,8 @@ impl Manifest {
         }
         let Header { format_version } = serde_json::from_slice(text)?;
         ensure!(
-            format_version == VERSION,
-            "it has format version {format_version}, and this release reads version {VERSION}"
+            (VERSION..=VERSION_WITH_WHOLE_DATABASES).contains(&format_version),
+            "it has format version {format_version}, and this release reads versions up to {VERSION_WITH_WHOLE_DATABASES}"
         );
         let manifest: Manifest = serde_json::from_slice(text)?;
         let mut covered = SlotSet::default();

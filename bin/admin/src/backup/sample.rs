@@ -17,13 +17,13 @@ const KEYS_MAX: usize = 1024;
 pub(crate) struct Sample(BTreeMap<u64, (Slot, Option<Time>)>);
 
 impl Sample {
-    pub(super) fn add(&mut self, db: u64, key: &[u8], expiry: Option<Time>) {
+    pub(super) fn add(&mut self, db: u64, key: &[u8], slot: Slot, expiry: Option<Time>) {
         let digest = Sha256::new_with_prefix(db.to_be_bytes())
             .chain_update(key)
             .finalize();
         let hash = u64::from_be_bytes(std::array::from_fn(|index| digest[index]));
         if hash <= self.hash_max() {
-            self.0.insert(hash, (Slot::of(key), expiry));
+            self.0.insert(hash, (slot, expiry));
             if self.0.len() > KEYS_MAX {
                 self.0.pop_last();
             }

@@ -3,6 +3,7 @@
 use std::io::{self, Read};
 
 use almandine_cluster::slot::{Slot, SlotSet};
+use almandine_cluster::topology::Homes;
 use almandine_storage::rdb::{Item, Reader, Verify};
 use almandine_storage::{Rng, Thresholds};
 use anyhow::{Context, Result, ensure};
@@ -21,6 +22,7 @@ pub(crate) struct Scanned {
     pub(crate) sha256: String,
     /// The number of keys that were visited.
     pub(crate) keys: u64,
+    pub(crate) homes: Homes,
 }
 
 struct Hashing<R>(R, Sha256);
@@ -63,13 +65,14 @@ pub(super) fn read_position(path: &Location, bytes: u64) -> Result<Option<Positi
     Ok(None)
 }
 
-/// Visits every item except the keys outside `slots`, and advances `bar` by the bytes read.
+/// Visits every item except the keys outside `slots`, and advances `bar` by the bytes read. `visit` also gets
+/// the whole databases of the file.
 pub(crate) fn scan(
     path: &Location,
     bytes: u64,
     slots: &SlotSet,
     bar: &ProgressBar,
-    mut visit: impl FnMut(Item<'_>) -> Result<()>,
+    mut visit: impl FnMut(Item<'_>, &Homes) -> Result<()>,
 ) -> Result<Scanned> {
     let unreadable = || format!("cannot read {path}");
     let file = path.open(bytes)?;
@@ -81,10 +84,17 @@ pub(crate) fn scan(
         Verify::Yes,
     )
     .with_context(unreadable)?;
-    let (mut slots, mut keys) = (slots.clone(), 0);
+    let (mut slots, mut keys, mut homes) = (slots.clone(), 0, Homes::default());
     while let Some(item) = reader.next_item().with_context(unreadable)? {
         match &item {
-            Item::Entry(entry) if !slots.contains(Slot::of(entry.key)) => continue,
+            Item::Entry(entry) if !slots.contains(homes.slot(entry.db as usize, entry.key)) => {
+                continue;
+            }
+            Item::Aux { name, value } if *name == Homes::AUX_NAME.as_bytes() => {
+                homes = String::from_utf8_lossy(value)
+                    .parse()
+                    .with_context(unreadable)?;
+            }
             Item::Entry(_) => keys += 1,
             // Valkey was still importing these slots, so their complete keys are in the file of another node.
             Item::SlotImport { ranges, .. } => {
@@ -97,7 +107,7 @@ pub(crate) fn scan(
             }
             _ => {}
         }
-        visit(item)?;
+        visit(item, &homes)?;
     }
     ensure!(
         reader.offset() == bytes,
@@ -107,5 +117,6 @@ pub(crate) fn scan(
     Ok(Scanned {
         sha256: format!("{:x}", hasher.finalize()),
         keys,
+        homes,
     })
 }

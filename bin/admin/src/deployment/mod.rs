@@ -1,5 +1,6 @@
 //! The nodes of a deployment and their state at one moment.
 
+mod databases;
 mod discovery;
 mod facts;
 mod lookup;
@@ -15,6 +16,7 @@ use almandine_cluster::slot::{SLOTS, SlotSet};
 use anyhow::{Result, bail, ensure};
 use serde::Serialize;
 
+pub(crate) use self::databases::{DatabaseRow, homes_in};
 pub(crate) use self::discovery::optional;
 use self::facts::Rehearsal;
 pub(crate) use self::ownership::Ownership;

@@ -38,8 +38,9 @@ use self::reader::{Bytes, groups};
 use self::scan::{Cursor, Scan};
 use self::source::{Shard, SourceFlags, is_garnet, key_count};
 use crate::client::Target;
+use crate::deployment::homes_in;
 use crate::interrupt;
-use crate::loader::{Job, Loader};
+use crate::loader::{Job, KindFlags, Loader, Plan, SourceKinds};
 use crate::output::{self, Unit, count, line};
 
 #[derive(Debug, clap::Args)]
@@ -50,6 +51,8 @@ pub struct Flags {
     /// Write the source's only database, or the one in --db, to this database
     #[arg(long, value_name = "NUMBER")]
     into_db: Option<u32>,
+    #[command(flatten)]
+    kinds: KindFlags,
     /// Copy this spelling dictionary, which the source cannot list; may be repeated
     #[arg(long = "dictionary", value_name = "NAME")]
     dictionaries: Vec<String>,
@@ -90,20 +93,43 @@ impl Flags {
                 .iter()
                 .filter_map(|node| node.get("run_id"));
             ensure!(
-                run_ids.all(|id| shard.info.get("run_id") != Some(id)),
-                "the source is part of the target; name the target with --node"
+                self.into_db.is_some_and(|db| !databases.contains(&db))
+                    || run_ids.all(|id| shard.info.get("run_id") != Some(id)),
+                "the source is part of the target; name the target with --node, or another database with --into-db"
             );
             let available = loader.limits().databases;
             for &db in shard.databases.keys() {
                 ensure!(
                     (self.into_db.unwrap_or(db) as usize) < available,
                     "the source has keys in database {db}, but the target has only {}; \
-                     choose the databases to copy with --db, or copy one of them with --into-db 0",
+                     choose the databases to copy with --db, copy one of them with --into-db 0, or raise databases or cluster-databases",
                     count(available, "database")
                 );
             }
         }
         Ok(shards)
+    }
+
+    fn plan_kinds(&self, shards: &[Shard], loader: &Loader) -> Result<Plan> {
+        let cluster = shards
+            .first()
+            .filter(|it| it.info.number("cluster_enabled") == Some(1));
+        let source = cluster.map_or(SourceKinds::AllWhole, |it| {
+            SourceKinds::Cluster(homes_in(&it.info))
+        });
+        let keys = key_count(shards).max(1);
+        let bytes: u64 = shards
+            .iter()
+            .filter_map(|it| it.info.number("used_memory"))
+            .sum();
+        let copies = shards
+            .iter()
+            .flat_map(|it| &it.databases)
+            .map(|(&db, &count)| {
+                let into = self.into_db.unwrap_or(db);
+                (db as usize, into as usize, bytes / keys * count)
+            });
+        self.kinds.plan(&source, copies, loader.deployment(), false)
     }
 }
 
@@ -135,6 +161,8 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     }
     warn_of_eviction(&loader);
     let libraries = functions::read(&shards)?;
+    let kinds = flags.plan_kinds(&shards, &loader)?;
+    kinds.print();
     if flags.dry_run {
         return preview(flags, &shards, &libraries, &mut loader);
     }
@@ -150,6 +178,7 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
             count(checkpoint.unfinished.len(), "unfinished key")
         ));
     }
+    loader.make_whole(&kinds)?;
     interrupt::explain("The target has some of the keys; run the same command to resume.");
     let failed = transfer(flags, &shards, &libraries, &mut loader, &mut checkpoint)
         .context("the import stopped (run the same command to resume)")?;
@@ -207,11 +236,11 @@ fn transfer(
             count(verified.opaque, "more key")
         ));
     }
-    if let extra @ 1.. = loader
-        .deployment()
-        .keys()
-        .saturating_sub(key_count(&latest))
-    {
+    let target = loader.deployment();
+    let keys = flags
+        .into_db
+        .map_or(target.keys(), |db| target.keys_in(db as usize));
+    if let extra @ 1.. = keys.saturating_sub(key_count(&latest)) {
         line(format!(
             "warning: the target has {} than the source; deletions are not copied",
             count(extra, "more key")

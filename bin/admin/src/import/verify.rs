@@ -45,7 +45,13 @@ pub(super) fn run(
     for shard in shards {
         for &db in shard.databases.keys() {
             let mut scan = shard.scan(db, Cursor::Start)?;
+            let target = loader.deployment();
             let mut verifier = Verifier {
+                is_sharded: target.mode == Mode::Cluster
+                    && target
+                        .homes()
+                        .get(loader.limits().database_for(db))
+                        .is_none(),
                 target: Reader::new(&mut *loader, db),
                 is_garnet: is_garnet(&shard.info),
                 reasons,
@@ -75,6 +81,7 @@ pub(super) fn run(
 
 struct Verifier<'a> {
     target: Reader<&'a mut Loader>,
+    is_sharded: bool,
     is_garnet: bool,
     reasons: &'a Reasons,
     geo: &'a Geo,
@@ -148,7 +155,7 @@ impl Verifier<'_> {
             return Ok(());
         }
         let content = content.map_err(|error| format!("on the source, {error}"))?;
-        if self.target.server.deployment().mode == Mode::Cluster
+        if self.is_sharded
             && matches!(&content, Some(Content::TimeSeries(series)) if series.crosses_slots(&key.name))
         {
             return Err(

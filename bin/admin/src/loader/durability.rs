@@ -50,6 +50,14 @@ pub(super) fn has_aof(node: &Node) -> bool {
 fn await_shard(connection: &mut Connection, primary: &Node, deployment: &Deployment) -> Result<()> {
     // WAIT covers only the stream up to this connection's last write, and keys may also have arrived through an
     // earlier connection, a failover or a migration. Writing a marker extends it to the entire stream.
+    let homes = deployment.homes();
+    let is_served = |db: &usize| homes.get(*db).is_none_or(|it| primary.slots.contains(it));
+    match (0..deployment.database_count()).find(is_served) {
+        // All databases are whole, and on other shards.
+        None => return Ok(()),
+        Some(0) => {}
+        Some(db) => drop(connection.call(&["SELECT", &db.to_string()])?),
+    }
     let time = SystemTime::UNIX_EPOCH.elapsed()?.as_nanos();
     let marker = (0..u32::MAX)
         .map(|suffix| format!("almandine-marker:{time}:{suffix}"))

@@ -22,11 +22,7 @@ pub(crate) struct Limits {
 impl Limits {
     pub(super) fn read(connector: &Connector, deployment: &Deployment) -> Result<Limits> {
         let mut limits = Limits {
-            databases: if deployment.mode == Mode::Cluster {
-                1
-            } else {
-                usize::MAX
-            },
+            databases: usize::MAX,
             argument_max: usize::MAX,
             only_database: None,
         };
@@ -38,7 +34,10 @@ impl Limits {
                     .parse::<usize>()
                     .with_context(|| format!("{} has an invalid {name}", primary.address))
             };
-            limits.databases = limits.databases.min(number("databases")?);
+            limits.databases = limits.databases.min(match deployment.mode {
+                Mode::Cluster => deployment.database_count(),
+                Mode::Group | Mode::Standalone => number("databases")?,
+            });
             limits.argument_max = limits
                 .argument_max
                 .min(number("proto-max-bulk-len")?)
@@ -47,11 +46,16 @@ impl Limits {
         Ok(limits)
     }
 
+    /// Returns where the keys of a source's database go.
+    pub(crate) fn database_for(&self, db: u32) -> usize {
+        self.only_database.unwrap_or(db) as usize
+    }
+
     /// Fails if the target cannot accept `job`.
     pub(crate) fn check(&self, job: &Job) -> Result<()> {
         ensure!(
-            (self.only_database.unwrap_or(job.db) as usize) < self.databases,
-            "cannot write {}: the last database of the target is {}",
+            self.database_for(job.db) < self.databases,
+            "cannot write {}: the last database of the target is {} (see databases, or cluster-databases in a cluster)",
             job.label(),
             self.databases.saturating_sub(1)
         );

@@ -6,6 +6,7 @@
 mod durability;
 mod indexes;
 mod job;
+mod kinds;
 mod limits;
 mod link;
 mod replayer;
@@ -13,11 +14,11 @@ mod replayer;
 use std::collections::BTreeMap;
 use std::mem;
 
-use almandine_cluster::slot::Slot;
 use almandine_protocol::Value;
 use anyhow::{Error, Result, anyhow, bail, ensure};
 
 pub(crate) use self::job::Job;
+pub(crate) use self::kinds::{KindFlags, Plan, SourceKinds, change_kind};
 pub(crate) use self::limits::Limits;
 use self::link::Link;
 pub(crate) use self::replayer::Replayer;
@@ -109,8 +110,10 @@ impl Loader {
     fn attempt(&mut self, jobs: &[Job], results: &mut [Option<Vec<Value>>]) -> Result<()> {
         let mut routes: BTreeMap<&Address, Vec<usize>> = BTreeMap::new();
         let primaries: Vec<&Node> = self.deployment.primaries().collect();
+        let homes = self.deployment.homes();
         for index in (0..jobs.len()).filter(|&index| results[index].is_none()) {
-            let slot = Slot::of(&jobs[index].key);
+            let db = self.limits.only_database.unwrap_or(jobs[index].db);
+            let slot = homes.slot(db as usize, &jobs[index].key);
             let Some(owner) = primaries.iter().find(|node| node.slots.contains(slot)) else {
                 bail!("slot {slot} has no primary");
             };

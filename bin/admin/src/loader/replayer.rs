@@ -5,7 +5,7 @@
 use std::mem;
 
 use almandine_catalog::conflict::is_data_error;
-use almandine_cluster::slot::Slot;
+use almandine_cluster::topology::Homes;
 use anyhow::{Context, Result, bail, ensure};
 
 use super::link::Link;
@@ -72,8 +72,8 @@ impl Replayer {
         })
     }
 
-    pub(crate) fn write(&mut self, job: &Job) -> Result<()> {
-        let slot = Slot::of(&job.key);
+    pub(crate) fn write(&mut self, job: &Job, homes: &Homes) -> Result<()> {
+        let slot = homes.slot(job.db as usize, &job.key);
         let owner = self
             .shards
             .iter_mut()

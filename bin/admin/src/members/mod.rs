@@ -1,5 +1,6 @@
 //! The tasks that change a deployment's members and their roles.
 
+pub(crate) mod database;
 pub(crate) mod failover;
 pub(crate) mod layout;
 mod operation;

@@ -249,6 +249,16 @@ impl File {
         has_fork.then(|| (self.history.id_of_last_write(from), from))
     }
 
+    /// Whether every deletion among the writes is known to be a client's.
+    pub(super) fn omits_removals(&self) -> bool {
+        let (from, to) = self.offsets;
+        let mut start = 0;
+        self.history.id_spans(to).all(|(id, end)| {
+            let has_writes = std::mem::replace(&mut start, end).max(from) < end.min(to);
+            id.is_marked() || !has_writes
+        })
+    }
+
     pub(super) fn parts(&self) -> &'static [Part] {
         match self.kind {
             Kind::Writes => &[Part::Contents, Part::Before, Part::After],

@@ -8,6 +8,7 @@ use almandine_catalog::Args;
 use almandine_catalog::databases::destination;
 use almandine_catalog::stream::{Next, RequestSplitter, entry_id_position};
 use almandine_cluster::slot::Slot;
+use almandine_cluster::topology::Homes;
 use almandine_storage::rdb::{Item, Reader, Verify};
 use almandine_storage::{Rng, Thresholds};
 use anyhow::{Context, Result};
@@ -37,6 +38,10 @@ pub(super) struct Loss {
     pub(super) has_other_writes: bool,
     /// Whether the last command would have had the same result on any value.
     pub(super) is_overwritten: bool,
+    /// Whether a script of its group was killed halfway.
+    pub(super) is_aborted: bool,
+    /// Whether the last command was DEL or UNLINK.
+    is_deleted: bool,
 }
 
 /// Passes the groups to `visit`, and returns the names of the commands that have no key.
@@ -54,6 +59,7 @@ pub(super) fn read(
     let is_cluster = sites.active()?.mode == Mode::Cluster;
     let mut writes = Writes {
         is_cluster,
+        homes: sites.active()?.homes(),
         ..Writes::default()
     };
     for_each_request(contents, |args| writes.add(args, lookup))?;
@@ -71,6 +77,10 @@ pub(super) fn read(
                 &mut loss.after
             }) = state;
         }
+    }
+    if !file.omits_removals() {
+        let deleted = writes.losses.iter_mut().filter(|it| it.is_deleted);
+        deleted.for_each(|loss| loss.after = State::Removed);
     }
     let others = std::mem::take(&mut writes.other_commands);
     writes
@@ -190,6 +200,7 @@ struct Writes {
     /// For each loss, an earlier one in its group, or itself.
     parents: Vec<usize>,
     is_cluster: bool,
+    homes: Homes,
     transaction: Option<Transaction>,
     /// A loss that the current command or transaction has caused, for each slot that counts separately.
     linked: BTreeMap<Option<Slot>, usize>,
@@ -211,6 +222,8 @@ impl Writes {
             self.transaction = args.is(0, "multi").then_some(Transaction::Client);
         } else if args.is(0, "echo") && (args.is(1, "multi") || args.is(1, "exec")) {
             self.transaction = args.is(1, "multi").then_some(Transaction::Batch);
+        } else if args.is(0, "echo") && args.is(1, "aborted") {
+            (self.linked.values()).for_each(|&at| self.losses[at].is_aborted = true);
         } else if args.is(0, "echo") {
             self.entry_id = args.get(1).map(Vec::from);
         } else if !is_any(&["publish", "spublish"]) {
@@ -234,7 +247,7 @@ impl Writes {
                 let loss = self.loss_of((db, args.at(at).to_vec()));
                 self.losses[loss].record(args, entry_id.as_deref());
                 if self.transaction.is_some() || !is_any(&["del", "unlink"]) {
-                    let slot = spans_slots.then(|| Slot::of(args.at(at)));
+                    let slot = spans_slots.then(|| self.homes.slot(db, args.at(at)));
                     let other = *self.linked.entry(slot).or_insert(loss);
                     self.link(loss, other);
                 }
@@ -279,6 +292,7 @@ impl Loss {
     fn record(&mut self, args: Args<'_>, entry_id: Option<&[u8]>) {
         let is_any = |names: &[&str]| names.iter().any(|name| args.is(0, name));
         self.after = next_state(std::mem::take(&mut self.after), args);
+        self.is_deleted = is_any(&["del", "unlink"]);
         // INCRBYFLOAT is journalled as a SET that keeps the TTL.
         let replaces = is_any(&["set", "mset", "del", "unlink", "restore"])
             && !args.is(args.len() - 1, "keepttl");
@@ -343,6 +357,15 @@ mod tests {
     fn a_batch_of_the_endpoint_is_one_group() {
         let sizes = groups("ECHO MULTI;DECR a;INCR b;ECHO EXEC;INCR c");
         assert_eq!(Vec::from_iter(sizes.iter().map(Vec::len)), [2, 1]);
+    }
+
+    #[test]
+    fn a_killed_script_marks_only_its_own_group() {
+        let groups = groups("MULTI;INCR a;EXEC;MULTI;INCR b;INCR c;ECHO ABORTED;EXEC;INCR d");
+        let marks = groups
+            .iter()
+            .map(|it| it.iter().any(|loss| loss.is_aborted));
+        assert_eq!(Vec::from_iter(marks), [false, true, false]);
     }
 
     #[test]

@@ -18,7 +18,7 @@ use std::fs;
 use std::io;
 use std::path::PathBuf;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use serde::Serialize;
 
 use self::files::{Download, File, Sites};
@@ -27,6 +27,8 @@ use crate::client::Target;
 use crate::output::{self, count};
 use crate::restore::CommandLookup;
 use crate::time::Time;
+
+const UNGROUPED: &str = "does not show which keys a transaction has changed together; to apply it anyway, add --key-by-key";
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Action {
@@ -56,7 +58,7 @@ struct Selection {
     /// The IDs that `list` prints, or the names of the files
     #[arg(value_name = "FILE", required_unless_present = "all")]
     files: Vec<String>,
-    /// Select all files; `apply` then skips those that hold whole keys instead of writes
+    /// Select all files
     #[arg(long, conflicts_with = "files")]
     all: bool,
     #[command(flatten)]
@@ -80,6 +82,12 @@ pub struct ApplyFlags {
     /// Also restore missing keys if it is unknown whether a client has deleted them
     #[arg(long)]
     missing: bool,
+    /// Also restore keys that have their earlier value if it is unknown whether a client has written that again
+    #[arg(long)]
+    unchanged: bool,
+    /// Also apply files that hold whole keys, although that may restore only some keys of a transaction
+    #[arg(long)]
+    key_by_key: bool,
     #[command(flatten)]
     show: ShowFlags,
 }
@@ -187,16 +195,25 @@ fn review(flags: &ShowFlags, apply: Option<&ApplyFlags>, lookup: CommandLookup) 
     let options = Options {
         writes: apply.is_some_and(|it| !it.dry_run),
         restores_missing: apply.is_some_and(|it| it.missing),
+        restores_unchanged: apply.is_some_and(|it| it.unchanged),
     };
+    let files = flags.selection.of(&sites)?;
+    let is_skipped =
+        |file: &File| apply.is_some_and(|it| !it.key_by_key) && file.kind != files::Kind::Writes;
+    if let Some(file) = files
+        .iter()
+        .find(|it| is_skipped(it) && !flags.selection.all)
+    {
+        bail!("the file {} {UNGROUPED}", file.id);
+    }
     let mut reports = Vec::new();
-    for file in flags.selection.of(&sites)? {
+    for file in files {
         let mut report = Report {
             id: file.id.clone(),
             covered_by: file.covered_by.clone(),
+            needs_id: is_skipped(file),
             ..Report::default()
         };
-        report.needs_id =
-            apply.is_some() && flags.selection.all && file.kind != files::Kind::Writes;
         if report.covered_by.is_none() && !report.needs_id {
             let mut restorer = Restorer::new(&sites, file, options, lookup)?;
             let others = losses::read(&sites, file, lookup, |groups| {
@@ -259,9 +276,7 @@ impl Report {
             ));
         }
         if self.needs_id {
-            return output::line(format_args!(
-                "{name} is skipped, because it does not show which keys a transaction has changed together. To apply it key by key, give its ID."
-            ));
+            return output::line(format_args!("{name} is skipped, because it {UNGROUPED}."));
         }
         output::line(format_args!("{name}:"));
         if !self.keys.is_empty() {

@@ -32,14 +32,17 @@ const RECEIPT_SECONDS: &[u8] = b"2592000";
 
 const WRITTEN: &str = "a client has written it since";
 const UNPROVEN: &str = "a client may have written it since";
+const UNCHANGED: &str = "a client may have written its earlier value again; see --unchanged";
 const DOUBTFUL: &str = "it was restored earlier, or clients have reached the same value";
 const UNSAVED: &str = "its quarantined state is unknown";
+const ABORTED: &str = "a script that wrote it was killed halfway";
 const LINKED: &str = "it was written together with a key that has a conflict";
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Options {
     pub(super) writes: bool,
     pub(super) restores_missing: bool,
+    pub(super) restores_unchanged: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -168,13 +171,13 @@ impl<'a> Restorer<'a> {
     pub(super) fn restore(&mut self, groups: &[Group]) -> Result<Vec<Row>> {
         let mut by_owner = BTreeMap::<_, Vec<_>>::new();
         let mut rows = Vec::new();
+        let homes = self.active.homes();
+        let slot_of = |loss: &Loss| homes.slot(loss.key.0, &loss.key.1);
         for group in groups {
-            let slot = Slot::of(&group[0].key.1);
+            let slot = slot_of(&group[0]);
             let owner = self.active.primaries().find(|it| it.slots.contains(slot));
             let owner = owner.with_context(|| format!("no node serves slot {slot}"))?;
-            if self.active.mode == Mode::Cluster
-                && group.iter().any(|it| Slot::of(&it.key.1) != slot)
-            {
+            if self.active.mode == Mode::Cluster && group.iter().any(|it| slot_of(it) != slot) {
                 let reason = "it was written together with a key of another slot";
                 rows.extend(
                     group
@@ -394,6 +397,7 @@ fn row(loss: &Loss, current: &State, verdict: Verdict, reason: Option<&'static s
 /// Returns why the key must not be replaced, if there is a reason.
 fn obstacle(loss: &Loss, current: &State, since: Since, options: Options) -> Option<&'static str> {
     let now_ms = Time::now().0;
+    let is_accepted = options.restores_missing && current.is_missing(now_ms);
     match since {
         Since::Untouched => None,
         Since::Written | Since::Restored => Some(WRITTEN),
@@ -401,11 +405,12 @@ fn obstacle(loss: &Loss, current: &State, since: Since, options: Options) -> Opt
         Since::Forgotten
             if loss.before.is_known() && !loss.before.has_expired(now_ms) && current.is_known() =>
         {
-            (!loss.before.equals(current, now_ms)).then_some(WRITTEN)
+            match loss.before.equals(current, now_ms) {
+                true => (!options.restores_unchanged && !is_accepted).then_some(UNCHANGED),
+                false => Some(WRITTEN),
+            }
         }
-        Since::Forgotten | Since::Unrelated => {
-            (!options.restores_missing || !current.is_missing(now_ms)).then_some(UNPROVEN)
-        }
+        Since::Forgotten | Since::Unrelated => (!is_accepted).then_some(UNPROVEN),
     }
 }
 
@@ -428,6 +433,8 @@ fn judge_key(loss: &Loss, current: &State, since: Since, options: Options) -> Ro
         );
     } else if let Some(reason) = obstacle(loss, current, since, options) {
         reason
+    } else if matches!(loss.after, State::Removed) {
+        "the lost primary may have expired, evicted or migrated it"
     } else if !loss.after.is_known() {
         UNSAVED
     } else if !current.is_known() {
@@ -444,6 +451,11 @@ fn judge_key(loss: &Loss, current: &State, since: Since, options: Options) -> Ro
 }
 
 fn judge(group: &Group, current: &[Current], evidence: &Evidence, options: Options) -> Vec<Row> {
+    if group.iter().any(|loss| loss.is_aborted) {
+        let conflict =
+            |(loss, it): (_, &Current)| row(loss, &it.state, Verdict::Conflict, Some(ABORTED));
+        return group.iter().zip(current).map(conflict).collect();
+    }
     let (mut rows, mut blockers) = (Vec::new(), 0);
     for (loss, current) in group.iter().zip(current) {
         let since = evidence.of(&loss.key.1);

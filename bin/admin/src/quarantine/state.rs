@@ -17,7 +17,7 @@ pub(super) enum State {
     /// The node has not saved it, or the value is too large.
     #[default]
     Unknown,
-    /// The node has expired, evicted or migrated the key after the write.
+    /// The key is gone, but the node may have expired, evicted or migrated it.
     Removed,
     Missing,
     Present(Box<Content>),
@@ -130,7 +130,7 @@ impl fmt::Display for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             State::Unknown => f.write_str("unknown"),
-            State::Removed => f.write_str("expired, evicted or migrated"),
+            State::Removed => f.write_str("missing, but maybe not deleted"),
             State::Missing => f.write_str("missing"),
             State::Present(it) => {
                 f.write_str(&it.preview)?;

@@ -1,9 +1,11 @@
 //! `restore --until`: turns the snapshots and the recorded commands of each source shard into jobs for the target.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use almandine_catalog::databases::destination;
 use almandine_catalog::{Args, Module};
 use almandine_cluster::slot::{SLOTS, Slot, SlotSet};
+use almandine_cluster::topology::Homes;
 use almandine_protocol::Value;
 use almandine_storage::rdb::Item;
 use anyhow::{Context, Result, bail, ensure};
@@ -24,10 +26,12 @@ enum Step {
     Keys(Vec<Job>),
     /// A command for entire databases of a source that had a single shard.
     Databases(Job),
-    /// The shard has deleted all of its keys.
-    Flush,
+    /// The shard has deleted the keys of this database, or of all.
+    Flush(Option<u32>),
     Code,
     Index,
+    /// A command that the target cannot run. That does not matter if its database is flushed later.
+    Unfit(anyhow::Error),
 }
 
 /// The state of one source shard's stream.
@@ -35,17 +39,18 @@ enum Step {
 struct Stream {
     lookup: CommandLookup,
     slots: SlotSet,
+    homes: Homes,
     db: u32,
     /// The flushes that are still to come. The target cannot flush one source shard, so what precedes them is skipped.
-    flushes: u64,
+    flushes: BTreeMap<Option<u32>, u64>,
+    /// The databases that MOVE or COPY has connected since the last FLUSHALL.
+    connected: BTreeSet<u32>,
 }
 
-/// A recording that the target can accept.
+/// A recording, and what it needs from the target.
 pub(super) struct History {
     playback: Playback,
     streams: Vec<Stream>,
-    mode: Mode,
-    limits: Limits,
     pub(super) writes: u64,
     commands: BTreeSet<Vec<u8>>,
 }
@@ -62,36 +67,38 @@ pub(super) fn snapshots(playback: &Playback) -> Result<Source> {
         files,
         manifest: Some(Manifest::read(&playback.dir)?),
         dir: Some(playback.dir.clone()),
+        homes: Some(playback.homes.clone()),
     })
 }
 
 impl History {
-    /// Reads all commands, and brings the libraries in `inventory` up to date.
-    pub(super) fn check(
+    /// Reads all commands, and brings `inventory` up to date.
+    pub(super) fn read(
         playback: Playback,
         inventory: &mut Inventory,
-        mode: Mode,
-        limits: Limits,
         lookup: CommandLookup,
     ) -> Result<History> {
         let shards = playback.shards.iter().zip(&inventory.stream_dbs);
         let mut streams = Vec::from_iter(shards.map(|(shard, &db)| Stream {
             lookup,
             slots: shard.slots.clone(),
+            homes: playback.homes.clone(),
             db,
-            flushes: 0,
+            flushes: BTreeMap::new(),
+            connected: BTreeSet::new(),
         }));
-        let (mut advanced, mut writes) = (streams.clone(), 0);
+        let mut advanced = streams.clone();
         let mut commands = BTreeSet::from([b"restore".to_vec()]);
-        playback.read("Checking writes", |shard, args| {
-            match advanced[shard].step(args, mode)? {
-                Step::Keys(jobs) => {
-                    writes += u64::from(!jobs.is_empty());
-                    commands.extend(jobs.first().map(|_| args.at(0).to_ascii_lowercase()));
-                    jobs.iter().try_for_each(|job| limits.check(job))?;
+        let mut writes = 0;
+        playback.read("Reading writes", |shard, args| {
+            match advanced[shard].step(args, None)? {
+                Step::Keys(jobs) if !jobs.is_empty() => {
+                    writes += 1;
+                    commands.insert(args.at(0).to_ascii_lowercase());
+                    inventory.databases.entry(jobs[0].db as usize).or_default();
                 }
-                Step::Databases(job) => limits.check(&job)?,
-                Step::Flush => streams[shard].flushes += 1,
+                Step::Keys(_) | Step::Databases(_) | Step::Unfit(_) => {}
+                Step::Flush(db) => *streams[shard].flushes.entry(db).or_default() += 1,
                 Step::Code => inventory.code.apply(shard, args)?,
                 Step::Index => inventory.indexes.apply(shard, args)?,
             }
@@ -106,10 +113,22 @@ impl History {
         Ok(History {
             playback,
             streams,
-            mode,
-            limits,
             writes,
             commands,
+        })
+    }
+
+    /// Checks that a target can take every command. `homes` is `None` unless it is a cluster.
+    pub(super) fn check(&self, homes: Option<&Homes>, limits: Limits) -> Result<()> {
+        let mut streams = self.streams.clone();
+        self.playback.read("Checking writes", |shard, args| {
+            let stream = &mut streams[shard];
+            match stream.step(args, homes)? {
+                Step::Unfit(error) if !stream.will_flush(stream.db) => Err(error),
+                Step::Keys(jobs) => jobs.iter().try_for_each(|job| limits.check(job)),
+                Step::Databases(job) => limits.check(&job),
+                Step::Flush(_) | Step::Code | Step::Index | Step::Unfit(_) => Ok(()),
+            }
         })
     }
 
@@ -133,23 +152,31 @@ impl History {
         self.playback.time
     }
 
-    pub(super) fn replay(&self, snapshots: &Source, mut replayer: Replayer) -> Result<()> {
-        let mut streams = self.streams.clone();
+    pub(super) fn replay(
+        &self,
+        snapshots: &Source,
+        mut replayer: Replayer,
+        loader: &Loader,
+    ) -> Result<()> {
+        let (mut streams, homes) = (self.streams.clone(), loader.deployment().homes());
+        let target = (loader.deployment().mode == Mode::Cluster).then_some(&homes);
         snapshots.read("Restoring", |shard, item| match item {
-            Item::Entry(entry) if streams[shard].flushes == 0 => {
-                replayer.write(&job_for(&entry, self.limits)?)
+            Item::Entry(entry) if !streams[shard].will_flush(entry.db as u32) => {
+                replayer.write(&job_for(&entry, loader.limits())?, &homes)
             }
             _ => Ok(()),
         })?;
         replayer.start_commands()?;
         self.playback.read("Replaying", |shard, args| {
             let stream = &mut streams[shard];
-            match stream.step(args, self.mode)? {
-                Step::Flush => stream.flushes = stream.flushes.saturating_sub(1),
-                _ if stream.flushes > 0 => {}
-                Step::Keys(jobs) => jobs.iter().try_for_each(|job| replayer.write(job))?,
+            match stream.step(args, target)? {
+                _ if stream.will_flush(stream.db) => {}
+                Step::Keys(jobs) => jobs
+                    .iter()
+                    .try_for_each(|job| replayer.write(job, &homes))?,
                 Step::Databases(job) => replayer.broadcast(&job)?,
-                Step::Code | Step::Index => {}
+                Step::Unfit(error) => return Err(error),
+                Step::Flush(_) | Step::Code | Step::Index => {}
             }
             Ok(())
         })?;
@@ -158,7 +185,21 @@ impl History {
 }
 
 impl Stream {
-    fn step(&mut self, args: Args<'_>, target: Mode) -> Result<Step> {
+    fn will_flush(&self, db: u32) -> bool {
+        [None, Some(db)]
+            .iter()
+            .any(|it| self.flushes.get(it).is_some_and(|&count| count > 0))
+    }
+
+    fn flush(&mut self, db: Option<u32>) -> Step {
+        self.flushes
+            .entry(db)
+            .and_modify(|it| *it = it.saturating_sub(1));
+        Step::Flush(db)
+    }
+
+    /// `target` has the whole databases of the target, if that is a cluster.
+    fn step(&mut self, args: Args<'_>, target: Option<&Homes>) -> Result<Step> {
         let unknown = || {
             format!(
                 "this release cannot replay the recorded command {}",
@@ -182,28 +223,60 @@ impl Stream {
                     .with_context(unknown)?;
                 return Ok(Step::Keys(Vec::new()));
             }
-            _ if target == Mode::Cluster && crosses_databases(name, args) => {
-                bail!(needs_one_shard(name, "several databases"))
-            }
+            "swapdb" if target.is_some() => bail!(needs_one_shard(name, "several databases")),
             "flushdb" | "swapdb" if self.slots.len() == SLOTS => {
                 return Ok(Step::Databases(self.job(b"", &words)));
             }
-            "flushdb" | "flushall" => return Ok(Step::Flush),
+            "flushall" => {
+                self.connected.clear();
+                return Ok(self.flush(None));
+            }
+            "flushdb" if self.connected.contains(&self.db) => bail!(
+                "database {} was flushed after a MOVE or COPY had connected it with another, which cannot be replayed; choose an earlier time, or a later backup",
+                self.db
+            ),
+            "flushdb" => return Ok(self.flush(Some(self.db))),
             _ if args.is(0, "function") || args.is(0, "script") => return Ok(Step::Code),
             // Suggestion dictionaries belong to the same module, but are keys.
             _ if module == Some(Module::Search) && keys.is_empty() => return Ok(Step::Index),
             _ => {}
         }
-        let positions = Vec::from_iter(keys.into_iter().map(|at| (at, Slot::of(args.at(at)))));
-        let &(first, slot) = positions.first().with_context(unknown)?;
+        ensure!(!keys.is_empty(), unknown());
+        let jobs = self.split(name, args, &keys, target);
+        Ok(jobs.map_or_else(Step::Unfit, Step::Keys))
+    }
+
+    /// Returns the jobs for the keys of a command that belong to this shard.
+    fn split(
+        &mut self,
+        name: &str,
+        args: Args<'_>,
+        keys: &[usize],
+        target: Option<&Homes>,
+    ) -> Result<Vec<Job>> {
+        let (db, words, first) = (self.db as usize, Vec::from_iter(args.from(0)), keys[0]);
+        let positions = Vec::from_iter(
+            keys.iter()
+                .map(|&at| (at, self.homes.slot(db, args.at(at)))),
+        );
         let is_owned = |it: &(usize, Slot)| self.slots.contains(it.1);
         if !positions.iter().any(is_owned) {
-            return Ok(Step::Keys(Vec::new()));
+            return Ok(Vec::new());
         }
-        let has_one_slot =
-            positions.iter().all(|it| it.1 == slot) && (name != "sort" || sorts_within(args, slot));
-        if has_one_slot || (target != Mode::Cluster && positions.iter().all(is_owned)) {
-            return Ok(Step::Keys(vec![self.job(words[first], &words)]));
+        if let Some((other, _)) = destination(args).filter(|it| it.0 != db) {
+            let is_whole = |it: &Homes| it.get(db).or(it.get(other)).is_some();
+            ensure!(
+                !target.is_some_and(is_whole),
+                needs_one_shard(name, "a whole database and another")
+            );
+            self.connected.extend([self.db, other as u32]);
+        }
+        let slot = Slot::of(words[first]);
+        let has_one_slot = target.is_none_or(|it| it.get(db).is_some())
+            || (keys.iter().all(|&at| Slot::of(words[at]) == slot)
+                && (name != "sort" || sorts_within(args, slot)));
+        if has_one_slot && positions.iter().all(is_owned) {
+            return Ok(vec![self.job(words[first], &words)]);
         }
         let split = positions.iter().filter(|it| is_owned(it)).map(|&(at, _)| {
             let request = match name {
@@ -221,7 +294,7 @@ impl Stream {
                 &request.with_context(|| needs_one_shard(name, "keys of several slots"))?,
             ))
         });
-        split.collect::<Result<_>>().map(Step::Keys)
+        split.collect()
     }
 
     fn job(&self, key: &[u8], request: &[&[u8]]) -> Job {
@@ -229,11 +302,6 @@ impl Stream {
         job.push(request);
         job
     }
-}
-
-fn crosses_databases(name: &str, args: Args<'_>) -> bool {
-    matches!(name, "swapdb" | "move")
-        || (name == "copy" && (3..args.len()).any(|at| args.is(at, "db") && !args.is(at + 1, "0")))
 }
 
 /// Whether the patterns of a SORT can match only keys of `slot`.

@@ -1,9 +1,10 @@
 //! Reads all files before the first write, to find whatever would stop a restore halfway.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::SystemTime;
 
-use almandine_cluster::slot::{SLOTS, Slot, SlotSet};
+use almandine_cluster::slot::{Slot, SlotSet};
+use almandine_cluster::topology::Homes;
 use almandine_storage::ValueRef;
 use almandine_storage::rdb::{self, Compression, Entry, Item};
 use anyhow::{Result, bail};
@@ -24,31 +25,46 @@ pub(super) struct Inventory {
     pub(super) expired: u64,
     /// Keys that cannot expire, and so must all be in the target afterwards.
     pub(super) permanent: u64,
-    /// The serialized size of the live keys in each slot. They need at least about as much memory.
-    pub(super) slot_bytes: Vec<u64>,
+    pub(super) databases: BTreeMap<usize, Database>,
+    /// The whole databases of the files.
+    pub(super) homes: Homes,
+    /// Only a cluster with several databases, or a whole one, says so.
+    pub(super) is_from_cluster: bool,
     pub(super) code: Code,
     pub(super) indexes: Indexes,
     /// For each file, the database that its replication stream had selected.
     pub(super) stream_dbs: Vec<u32>,
     pub(super) warnings: Vec<String>,
+}
+
+/// The live keys of one database.
+#[derive(Debug, Default)]
+pub(super) struct Database {
+    /// Their serialized size, by the slots of their names. They need at least about as much memory.
+    slot_bytes: BTreeMap<Slot, u64>,
     /// The first time series with a rule that leads to another slot.
     cross_slot_source: Option<Vec<u8>>,
+}
+
+impl Database {
+    pub(super) fn bytes(&self) -> u64 {
+        self.slot_bytes.values().sum()
+    }
 }
 
 impl Inventory {
     pub(super) fn take(source: &Source, limits: Limits) -> Result<Inventory> {
         let now_ms = i64::try_from(SystemTime::UNIX_EPOCH.elapsed()?.as_millis())?;
         let mut inventory = Inventory {
-            slot_bytes: vec![0; SLOTS],
             stream_dbs: vec![0; source.files.len()],
             ..Inventory::default()
         };
-        let (mut first_file, mut shared) = (vec![None; SLOTS], SlotSet::default());
+        let (mut first_file, mut shared) = (HashMap::new(), SlotSet::default());
         source.read("Checking", |file, item| {
             let warning = match item {
                 Item::Entry(entry) => {
                     let slot = Slot::of(entry.key);
-                    if *first_file[slot.index()].get_or_insert(file) != file {
+                    if *first_file.entry((entry.db, slot)).or_insert(file) != file {
                         shared.insert(slot);
                     }
                     job_for(&entry, limits)?;
@@ -88,6 +104,11 @@ impl Inventory {
                     inventory.indexes.of(file).load(value)?;
                     None
                 }
+                Item::Aux { name, value } if name == Homes::AUX_NAME.as_bytes() => {
+                    inventory.homes = String::from_utf8_lossy(value).parse()?;
+                    inventory.is_from_cluster = true;
+                    None
+                }
                 Item::Aux { .. } | Item::Sizes { .. } => None,
             };
             inventory
@@ -101,8 +122,21 @@ impl Inventory {
         Ok(inventory)
     }
 
-    pub(super) fn warn_of_cross_slot_rules(&mut self) {
-        if let Some(key) = &self.cross_slot_source {
+    /// Returns the bytes that `slots` receive in a target with these whole databases.
+    pub(super) fn bytes_in(&self, slots: &SlotSet, homes: &Homes) -> u64 {
+        let parts = self.databases.iter().flat_map(|(&db, it)| {
+            let parts = it.slot_bytes.iter();
+            parts.filter(move |part| slots.contains(homes.get(db).unwrap_or(*part.0)))
+        });
+        parts.map(|it| it.1).sum()
+    }
+
+    pub(super) fn warn_of_cross_slot_rules(&mut self, homes: &Homes) {
+        let mut sharded = self
+            .databases
+            .iter()
+            .filter(|it| homes.get(*it.0).is_none());
+        if let Some(key) = sharded.find_map(|it| it.1.cross_slot_source.as_ref()) {
             self.warnings.push(format!(
                 "rules between two slots stop in a cluster, such as that of the time series {}; \
                  give both keys the same hash tag",
@@ -116,14 +150,15 @@ impl Inventory {
             self.expired += 1;
             return;
         }
-        if self.cross_slot_source.is_none()
+        let database = self.databases.entry(entry.db as usize).or_default();
+        if database.cross_slot_source.is_none()
             && let ValueRef::TimeSeries(series) = entry.value.as_value_ref()
             && series
                 .rules()
                 .iter()
                 .any(|rule| Slot::of(&rule.destination) != slot)
         {
-            self.cross_slot_source = Some(entry.key.to_vec());
+            database.cross_slot_source = Some(entry.key.to_vec());
         }
         let mut payload = Vec::new();
         rdb::dump(entry.value.as_value_ref(), Compression::None, &mut payload);
@@ -135,7 +170,7 @@ impl Inventory {
             _ => rdb::payload_version(&payload) != Some(rdb::VERSION),
         };
         self.permanent += u64::from(entry.expire_at.is_none() && !has_element_ttls);
-        self.slot_bytes[slot.index()] += (entry.key.len() + payload.len()) as u64;
+        *database.slot_bytes.entry(slot).or_default() += (entry.key.len() + payload.len()) as u64;
     }
 }
 

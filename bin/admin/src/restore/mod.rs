@@ -8,6 +8,7 @@ mod inventory;
 mod requests;
 mod source;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, SystemTime};
@@ -27,7 +28,7 @@ use crate::backup::{Origin, Series, Settings};
 use crate::client::{Connector, Fields, Target};
 use crate::deployment::{Deployment, Mode, POLL_INTERVAL};
 use crate::interrupt;
-use crate::loader::{Job, Loader, Replayer};
+use crate::loader::{Job, KindFlags, Loader, Plan, Replayer, SourceKinds};
 use crate::output;
 use crate::store::Location;
 
@@ -56,6 +57,8 @@ pub struct Flags {
     /// Also restore the ACL users and roles, and the cluster-wide parameters
     #[arg(long)]
     settings: bool,
+    #[command(flatten)]
+    kinds: KindFlags,
     /// Do not prompt before --flush deletes keys
     #[arg(short, long)]
     yes: bool,
@@ -85,6 +88,7 @@ struct Contents {
     source: Source,
     inventory: Inventory,
     history: Option<History>,
+    kinds: Plan,
 }
 
 impl Contents {
@@ -214,18 +218,21 @@ fn prepare(
         );
         Ok(loader)
     };
-    let (limits, mode) = connect().map(|it| (it.limits(), it.deployment().mode))?;
+    let limits = connect()?.limits();
     let mut inventory = Inventory::take(&source, limits)?;
     let history = playback
-        .map(|it| History::check(it, &mut inventory, mode, limits, lookup))
+        .map(|it| History::read(it, &mut inventory, lookup))
         .transpose()?;
-    if mode == Mode::Cluster {
-        inventory.indexes.check_cluster_limits()?;
-        inventory.warn_of_cross_slot_rules();
-    }
     // Reading the files can take minutes, in which the target may have changed.
     let mut loader = connect()?;
+    let kinds = plan_kinds(flags, &source, &inventory, loader.deployment())?;
+    let (homes, mode) = (kinds.homes(loader.deployment())?, loader.deployment().mode);
+    if mode == Mode::Cluster {
+        inventory.indexes.check_cluster_limits()?;
+        inventory.warn_of_cross_slot_rules(&homes);
+    }
     if let Some(history) = &history {
+        history.check((mode == Mode::Cluster).then_some(&homes), limits)?;
         history.check_commands(&mut loader)?;
     }
     if must_be_empty && !inventory.code.libraries().is_empty() {
@@ -236,11 +243,7 @@ fn prepare(
         );
     }
     for primary in loader.deployment().primaries() {
-        let needed: u64 = primary
-            .slots
-            .iter()
-            .map(|slot| inventory.slot_bytes[slot.index()])
-            .sum();
+        let needed = inventory.bytes_in(&primary.slots, &homes);
         if let Some(limit) = primary.capacity().filter(|limit| *limit < needed) {
             bail!(
                 "{} would receive {}, but its {} is {}",
@@ -256,9 +259,30 @@ fn prepare(
             source,
             inventory,
             history,
+            kinds,
         },
         loader,
     ))
+}
+
+/// A file without a manifest may be one shard's, so it does not count as a single server's.
+fn plan_kinds(
+    flags: &Flags,
+    source: &Source,
+    inventory: &Inventory,
+    target: &Deployment,
+) -> Result<Plan> {
+    let homes = source.homes.as_ref().unwrap_or(&inventory.homes);
+    let kinds =
+        match source.manifest.is_some() && source.files.len() == 1 && !inventory.is_from_cluster {
+            true => SourceKinds::AllWhole,
+            false => SourceKinds::Cluster(homes.clone()),
+        };
+    let sizes = inventory.databases.iter().map(|(&db, it)| (db, it.bytes()));
+    let mut sizes = BTreeMap::from_iter(homes.iter().map(|(db, _)| (db, 0)).chain(sizes));
+    sizes.retain(|_, _| flags.slots.is_none());
+    let copies = sizes.into_iter().map(|(db, bytes)| (db, db, bytes));
+    flags.kinds.plan(&kinds, copies, target, flags.flush)
 }
 
 fn not_empty(flags: &Flags, contents: &str) -> String {
@@ -278,8 +302,10 @@ fn describe(
         source,
         inventory,
         history,
+        kinds,
     }: &Contents,
 ) -> Result<()> {
+    kinds.print();
     if let Some(started_at) = source.manifest.as_ref().map(|it| it.started_at) {
         let age = SystemTime::UNIX_EPOCH
             .elapsed()?
@@ -335,12 +361,14 @@ fn write(
             loader.deployment().refresh(connector)?.keys() == 0,
             "a client has written to the target"
         );
-        history.replay(&contents.source, replayer)?;
+        loader.make_whole(&contents.kinds)?;
+        history.replay(&contents.source, replayer, loader)?;
     } else {
         if flags.flush {
             loader.broadcast(FLUSH)?;
             await_freed(loader)?;
         }
+        loader.make_whole(&contents.kinds)?;
         contents.source.read("Restoring", |_, item| match item {
             Item::Entry(entry) => loader.write(requests::job_for(&entry, loader.limits())?),
             _ => Ok(()),

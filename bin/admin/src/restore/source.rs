@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use almandine_cluster::slot::{Slot, SlotSet};
+use almandine_cluster::slot::SlotSet;
+use almandine_cluster::topology::Homes;
 use almandine_storage::rdb::Item;
 use anyhow::{Context, Result, ensure};
 
@@ -17,6 +18,8 @@ pub(super) struct Source {
     pub(super) manifest: Option<Manifest>,
     /// The directory of the manifest.
     pub(super) dir: Option<Location>,
+    /// For a recording, the whole databases at the chosen time. They replace those of the files.
+    pub(super) homes: Option<Homes>,
 }
 
 pub(super) struct SourceFile {
@@ -89,6 +92,7 @@ impl Source {
                 files: files.collect::<Result<_>>()?,
                 manifest: Some(manifest),
                 dir: Some(backup.dir.clone()),
+                homes: None,
             });
         }
         Ok(Source {
@@ -98,6 +102,7 @@ impl Source {
                 .collect::<Result<_>>()?,
             manifest: None,
             dir: None,
+            homes: None,
         })
     }
 
@@ -134,11 +139,11 @@ impl Source {
         ) in self.files.iter().enumerate()
         {
             let (mut keys, counted) = (0, listed.as_ref().map_or(slots, |it| &it.slots));
-            let found = scan(path, *bytes, &SlotSet::full(), &bar, |item| {
+            let found = scan(path, *bytes, &SlotSet::full(), &bar, |item, homes| {
                 if let Item::Entry(entry) = &item {
-                    let slot = Slot::of(entry.key);
-                    keys += u64::from(counted.contains(slot));
-                    if !slots.contains(slot) {
+                    let slot = |homes: &Homes| homes.slot(entry.db as usize, entry.key);
+                    keys += u64::from(counted.contains(slot(homes)));
+                    if !slots.contains(slot(self.homes.as_ref().unwrap_or(homes))) {
                         return Ok(());
                     }
                 }

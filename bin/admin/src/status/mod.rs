@@ -18,7 +18,7 @@ use anyhow::Result;
 pub(crate) use self::report::{Health, NodeRow, Report};
 pub(crate) use self::warnings::Severity;
 use crate::client::{ErrorReply, Target};
-use crate::deployment::{Deployment, POLL_INTERVAL};
+use crate::deployment::{DatabaseRow, Deployment, POLL_INTERVAL};
 use crate::output;
 
 /// The exit code when the state cannot be read, as in Nagios plugins.
@@ -101,6 +101,9 @@ fn print(report: &Report) {
     ];
     output::line(format_args!("{}: {}\n", report.health, report.summary));
     output::line(output::table(&HEADER, report.nodes.iter().map(cells)));
+    if !report.databases.is_empty() {
+        output::line(format_args!("\n{}", DatabaseRow::table(&report.databases)));
+    }
     output::line(format_args!("\n{}", report.tolerance));
     report.tolerance.print_losses();
     if let Some(source) = &report.source {

@@ -9,7 +9,7 @@ use super::site::{self, SiteReport};
 use super::tolerance::Tolerance;
 use super::warnings::{self, Severity, Warning};
 use crate::client::Address;
-use crate::deployment::{Deployment, Mode, Node, Role, State, Vote};
+use crate::deployment::{DatabaseRow, Deployment, Mode, Node, Role, State, Vote};
 use crate::output::count;
 
 #[derive(Debug, Serialize)]
@@ -29,6 +29,8 @@ pub(crate) struct Report {
     pub(crate) warnings: Vec<Warning>,
     /// In the order of [`Deployment::nodes`].
     pub(crate) nodes: Vec<NodeRow>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) databases: Vec<DatabaseRow>,
 }
 
 #[derive(Debug, Serialize)]
@@ -133,6 +135,7 @@ impl Report {
                 .chain(deployment.site().and_then(site::activity))
                 .collect(),
             warnings,
+            databases: deployment.databases_in_use(),
             nodes: deployment
                 .nodes
                 .iter()

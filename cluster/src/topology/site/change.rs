@@ -10,8 +10,8 @@ use crate::id::{ClusterId, NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::slot::SlotSet;
 use crate::topology::{
-    Change, ExternalPrimary, GoalChange, MigrationChange, PlanStep, SettingKey, SettingsUpdate,
-    Topology,
+    Change, DatabaseChange, ExternalPrimary, GoalChange, MigrationChange, PlanStep, SettingKey,
+    SettingsUpdate, Topology,
 };
 
 /// Where a variant has a `node`, that must be the primary of the shard that it speaks for.
@@ -140,6 +140,7 @@ impl Site {
             | Change::FlushSlots { .. }
             | Change::MarkMigrating { .. }
             | Change::MarkImporting { .. }
+            | Change::Database(DatabaseChange::Begin { .. })
             | Change::Migration {
                 change: MigrationChange::Create(_),
                 ..

@@ -9,7 +9,7 @@ use super::{
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::slot::SlotSet;
-use crate::topology::{AckMode, EmptyShardPolicy, ExternalPrimary, Topology};
+use crate::topology::{AckMode, EmptyShardPolicy, ExternalPrimary, Homes, Topology};
 
 /// A copy of the topology, which replaces it only if the whole entry succeeds.
 pub(super) struct Draft(pub(super) Topology);
@@ -187,6 +187,8 @@ impl Draft {
             .map_or(new.slot_revision, |last| last.slot_revision);
         if new.is_standby() {
             self.stop_moving_slots(new.changed_ms);
+            self.0.managed.databases.end_change();
+            self.0.managed.databases.layout.homes = Homes::default();
         }
         self.0.managed.site = Some(Box::new(new));
         Ok(())
@@ -267,6 +269,7 @@ impl Draft {
         site.changed_ms = at_ms;
         site.claims = Claims::default();
         site.copied_revision = None;
+        self.0.managed.databases.end_change();
         let shards = self
             .0
             .shards

@@ -24,6 +24,9 @@ min-insync: 2
 sentinel-port: 26379
 {{- else if eq .Values.mode "cluster" }}
 cluster-enabled: true
+{{- if gt (int .Values.cluster.databases) 1 }}
+cluster-databases: {{ int .Values.cluster.databases }}
+{{- end }}
 {{- end }}
 {{- if include "almandine.hasEndpoint" . }}
 {{ empty .Values.tls.existingSecret | ternary "endpoint-port" "endpoint-tls-port" }}: 6380

@@ -79,6 +79,12 @@ cluster drains them, and a group checks that it can do without them.
 {{- $converge := append $scale "--wait-for-missing" -}}
 {{- $after := list (append $remove "--wait-for-missing") $converge -}}
 {{- $installed := list (list "status" (print "--wait=" $timeout)) $converge -}}
+{{- if and (eq .Values.mode "cluster") .Values.cluster.wholeDatabases -}}
+  {{- $whole := list "database" "whole" "--unless-standby" "--wait" (print "--timeout=" $timeout) -}}
+  {{- range .Values.cluster.wholeDatabases }}{{ $whole = append $whole (print (int .)) }}{{ end -}}
+  {{- $installed = append $installed $whole -}}
+  {{- $after = append $after $whole -}}
+{{- end -}}
 {{- /* Only the installation sets the site's role. Afterwards the Raft log owns it. */ -}}
 {{- with (.Values.standby).from -}}
   {{- $follow := list "standby" "follow" "--no-wait" (print "--from=" (join "," .)) -}}

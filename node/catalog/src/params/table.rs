@@ -85,7 +85,7 @@ parameters! {
         http_hosts: Vec<String> = "", HostNames, Live, Works, Free, "Host names accepted in HTTP requests, in addition to the node's addresses, `localhost` and its announced names. `*.example.com` matches any subdomain, and `*` any name.";
     }
     "General" {
-        databases ~ "max-databases": usize = "16", Int::new(1, I32), Startup, Works, AtLeast, "Number of databases. Cluster mode uses only database 0.";
+        databases ~ "max-databases": usize = "16", Int::new(1, I32), Startup, Works, AtLeast, "Number of databases. Cluster mode uses `cluster-databases` instead.";
         threads | "io-threads": usize = "0", Int::new(0, 256).clamped(0, 128), Startup, Works, Free, "Number of worker threads that serve connections. 0 starts one per CPU.";
         command_threads | "shards": usize = "0", Int::new(0, 128), Startup, Works, Free, "Upper limit on the threads that execute commands in parallel under load; at most 64 are used. 0 means `threads`.";
         thread_busy_limit: u32 = "90", Int::new(0, 100), Live, Works, Free, "CPU utilization, in percent, at which a worker thread hands connections to the next thread, provided that a CPU has that much spare capacity. 0 distributes connections evenly, and always executes commands on `command-threads` threads (one if that is 0).";
@@ -338,7 +338,7 @@ parameters! {
         cluster_replicas: u16 = "1", Int::new(0, 100), Startup, Works, Free, "Number of replicas per primary in a cluster bootstrapped with `cluster-primaries`.";
         clean_cluster_config: bool = "no", YesNo, Startup, Works, Free, "At startup, move the existing cluster state to a backup location and start with a new node ID.";
         witness: bool = "no", YesNo, Startup, Works, Free, "Run as a witness: a Raft voter that stores no keys and is hidden from clients.";
-        cluster_databases: u32 = "1", Int::new(1, I32), Startup, CLUSTER, Free, "Number of databases in cluster mode. Only database 0 is available.";
+        cluster_databases: usize = "1", Int::new(1, 4096), Startup, Works, Free, "Number of databases in cluster mode. The highest value that a primary has had applies to the whole cluster. Above 1, it rules out a rollback to a release before 0.8.9.";
         cluster_node_timeout: NodeTimeout = "auto", MillisOrAuto, Live, Works, Free, "Milliseconds without heartbeats after which a node is suspected of failure. `auto` adapts between 400 and 2000, and CONFIG GET reports it as 2000.";
         cluster_stall_timeout: u64 = "7000", Int::new(0, I32), Live, Works, Free, "Milliseconds after which a primary that is running but cannot serve requests is failed over. Never shorter than `cluster-node-timeout`. 0 disables stall detection.";
         cluster_dead_member_timeout: u64 = "300000", Int::new(0, I64), Live, Works, Free, "Milliseconds after which an unreachable member is removed, provided that its shard has enough nodes without it. 0 disables the timeout.";

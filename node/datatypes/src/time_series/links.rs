@@ -25,7 +25,7 @@ fn follow<'c>(call: &'c mut Call<'_>, key: &[u8], other: &[u8]) -> Option<&'c Ti
     if key == other || slot(key) != slot(other) {
         return None;
     }
-    call.changes.follow_link(key, other);
+    call.changes.follow_link(call.db, key, other);
     // This removes an expired key, so that a replay does not find it either.
     call.keys.contains(other).then(|| view(call.keys, other))?
 }

@@ -249,9 +249,6 @@ impl Adapter {
             // All reads go to the primary.
             "readonly" | "readwrite" => return Some(Verdict::reply(b"+OK\r\n")),
             "reset" => return Some(self.reset(around)),
-            "select" if is_cluster && args.at(1) != b"0" => {
-                return Some(Verdict::error("ERR SELECT is not allowed in cluster mode"));
-            }
             "watch"
                 if is_cluster
                     && self

@@ -223,6 +223,8 @@ impl Relay {
         match end {
             End::Unknown => self.uncertain = self.uncertain.max(left),
             End::Moved(slot) => self.first.slot = Some(slot),
+            // The database may be changing its kind, after which the request takes another route.
+            End::Declined(_) => self.first.slot = None,
             End::Ask(slot, shard) => {
                 (self.first.slot, self.first.asked) = (Some(slot), Some(shard))
             }

@@ -230,8 +230,9 @@ impl Relay {
             && self.session.options().replies == ReplyMode::On
     }
 
-    fn planner(&self) -> Planner<'_> {
+    fn planner(&self, routes: &impl Routes) -> Planner<'_> {
         Planner {
+            whole: routes.whole_database(self.session.options().db),
             backlog: &self.backlog,
             session: &self.session,
             policies: &self.policies,
@@ -243,7 +244,7 @@ impl Relay {
         if self.scatter.is_none()
             && self.uncertain == 0
             && self.first.slot.is_none()
-            && self.planner().scatters()
+            && self.planner(routes).scatters()
         {
             let written = self
                 .lanes
@@ -254,7 +255,7 @@ impl Relay {
                 .wrapping_mul(0x9e37_79b9_7f4a_7c15)
                 >> 40;
             self.scatter = Some(Box::new(Scatter::new(
-                &self.planner(),
+                &self.planner(routes),
                 self.access,
                 written,
                 choice as usize,
@@ -292,7 +293,7 @@ impl Relay {
         if let Some(slot) = self.first.slot {
             return (self.first.asked.or_else(|| routes.owner(slot)), 1);
         }
-        let (shard, count) = self.planner().serial(self.last_shard, routes);
+        let (shard, count) = self.planner(routes).serial(self.last_shard, routes);
         let marked = [self.uncertain, self.stalling].into_iter();
         (shard, marked.filter(|&it| it > 0).fold(count, usize::min))
     }
@@ -399,8 +400,9 @@ impl Relay {
                 false => &errors.not_applied,
             };
             Reply::new(&mut self.output.tail, Version::Resp2).error(error.as_bytes());
+            let found = self.policies.resolve(self.backlog.args(request));
             if self.session.is_in_transaction()
-                || self.planner().effects(request).contains(Effects::SESSION)
+                || found.is_some_and(|(_, policy)| policy.effects.contains(Effects::SESSION))
             {
                 self.phase = Phase::Closed;
             }

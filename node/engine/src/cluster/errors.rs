@@ -22,6 +22,9 @@ pub(crate) fn redirection_error<'a>(redirection: Redirection<'a>, client: &Clien
     match redirection {
         Redirection::Moved { slot, to } => Cause::Moved(slot.into()).error(endpoint(to)),
         Redirection::Ask { slot, to } => Cause::Ask(slot.into()).error(endpoint(to)),
+        Redirection::CrossSlot if client.is_forwarded => Cause::CrossSlot.error(
+            "Keys in request don't hash to the same slot. Use hash tags, or a whole database; see `almandine database whole`",
+        ),
         Redirection::CrossSlot => {
             Cause::CrossSlot.error("Keys in request don't hash to the same slot")
         }
@@ -49,6 +52,11 @@ pub(crate) fn refusal_error(refusal: Refusal) -> CommandError {
         SeveralOwners => "ERR slots belong to different source nodes".into(),
         MigrationLimit { migrations, ranges } => format!("ERR At most {migrations} migrations can be active, each with at most {ranges} slot ranges"),
         AttemptEnded => "ERR The migration has already ended".into(),
+        NoDatabase => return CommandError::DB_OUT_OF_RANGE,
+        DatabaseChanging(db) => return Cause::TryAgain.error(format!("Database {db} is changing its kind")),
+        SlotsMoving => return Cause::TryAgain.error("A database cannot change its kind while slots are moving"),
+        NoFreeSlot(node) => format!("ERR Node {node} has no slot that a whole database could use"),
+        WholeDatabase(slot, db) => format!("ERR Slot {slot} holds the whole database {db}, which cannot move key by key. Use `almandine database move`, or CLUSTER MIGRATESLOTS"),
         NoLayout => "ERR No layout is declared; use CLUSTER LAYOUT SET".into(),
         StalePlan => return Cause::TryAgain.error("The cluster has changed since the plan was made"),
         StaleSettings => return Cause::TryAgain.error("The cluster-wide settings were changed concurrently"),
@@ -122,6 +130,7 @@ pub(crate) fn refusal_error(refusal: Refusal) -> CommandError {
         JoinLosesSlots => "ERR The node cannot join: it has keys, and a slot is assigned on both sides. Run CLUSTER FLUSHSLOTS or DELSLOTS on the side whose keys are not wanted".into(),
         MergeConflict => "ERR The two clusters cannot be merged: a slot is assigned in both, or is being migrated".into(),
         MergeLosesSetting(setting) => format!("ERR The two clusters cannot be merged: the cluster-wide {setting} differs; set it in both or unset it"),
+        MergeLosesDatabase => "ERR A cluster with whole databases can take only nodes without slots, and cannot join another".into(),
         UnknownHost(address) => format!("ERR Invalid node address specified: {address}"),
         JoinTimedOut => return Cause::ClusterDown.error("The node was not admitted within 20 seconds: joining needs a quorum, and merging two clusters needs all their nodes up and upgraded"),
         BusUnreachable => "ERR The node is unreachable on its cluster bus port".into(),

@@ -57,9 +57,10 @@ impl LabelRequest {
         }
         let words = self.words();
         let mut query = Query::parse(&self.command, &words)?;
+        let home = super::databases::home(&dbs[self.db]);
         let mut matches = query.read(
             &mut dbs[self.db],
-            &|key| slots.contains(Slot::of(key)),
+            &|key| slots.contains(home.unwrap_or_else(|| Slot::of(key))),
             ceiling,
         )?;
         let series = matches

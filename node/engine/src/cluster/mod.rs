@@ -12,6 +12,7 @@
 pub mod announced;
 pub mod bus_counters;
 pub mod change;
+pub(crate) mod databases;
 pub mod errors;
 pub(crate) mod label_query;
 mod pair;

@@ -7,6 +7,7 @@ use almandine_storage::{Databases, Rng, Thresholds};
 
 use crate::clients::session::Session;
 use crate::cluster::ClusterState;
+use crate::cluster::databases::require_recorded;
 use crate::commands::{Call, Command, CommandResult, Services};
 use crate::journal::Changes;
 use crate::journal::Origin;
@@ -122,7 +123,11 @@ impl NodeCall<'_> {
         let db = usize::try_from(index)
             .ok()
             .filter(|db| *db < self.dbs.count());
-        db.ok_or(CommandError::DB_OUT_OF_RANGE)
+        let db = db.ok_or(CommandError::DB_OUT_OF_RANGE)?;
+        match self.cluster.cluster_mode_view() {
+            Some(view) if !self.origin.is_replay() => require_recorded(view, db).map(|()| db),
+            _ => Ok(db),
+        }
     }
 
     /// Blocks the client until one of the awaited keys is ready, which reruns the handler, or until the timeout. The

@@ -245,15 +245,12 @@ fn select(call: &mut NodeCall<'_>) -> CommandResult {
             "ERR value is out of range, value must between -2147483648 and 2147483647",
         ));
     }
-    if index != 0 && call.services.mode().is_cluster() {
+    if index != 0 && call.services.mode().is_cluster() && call.dbs.count() == 1 {
         return Err(CommandError::new(
             "ERR SELECT is not allowed in cluster mode",
         ));
     }
-    let db = usize::try_from(index)
-        .ok()
-        .filter(|db| *db < call.dbs.count());
-    call.session.db = db.ok_or(CommandError::DB_OUT_OF_RANGE)?;
+    call.session.db = call.database(1)?;
     call.session.client.profile().db = call.session.db;
     call.reply.ok();
     Ok(())

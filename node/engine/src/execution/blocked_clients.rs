@@ -188,9 +188,12 @@ impl<'a> BlockedClients<'a> {
         let mut session = waiter.session.clone();
         // Retry later if a slot migration is waiting for Raft to commit the new owner of the slot.
         if self.slot_transfers.is_running()
-            && self
-                .slot_transfers
-                .awaits_slot_owner(self.core, table::entry(id), request.args())
+            && self.slot_transfers.awaits_slot_owner(
+                self.core,
+                table::entry(id),
+                request.args(),
+                session.db,
+            )
         {
             return self
                 .core

@@ -107,6 +107,10 @@ impl Engine {
         self.core.registries.outgoing.set_current_client(None);
         self.core.timer().close_run(requests, session);
         self.core.stats.meter.finish_batch();
+        self.core
+            .stats
+            .requests
+            .count(session.db, progress.done - first);
         if progress.done > first {
             // A loading node has no role yet, but ROLE, HELLO and INFO report it as a primary. A client that takes the
             // node for a primary expects linearizable reads, and is disconnected if the node becomes a replica.
@@ -136,7 +140,7 @@ impl Engine {
                 likely_hash(requests),
             );
             if self.core.cluster.is_cluster() {
-                self.cache_prefetched_hash(requests, i);
+                self.cache_prefetched_hash(requests, i, session.db);
             }
             let stop = if session.forwarded.is_none() {
                 self.run_request(requests, i, session, out)
@@ -144,7 +148,7 @@ impl Engine {
                 self.run_forwarded_request(requests, i, session, out)
             };
             if self.core.cluster.is_cluster() {
-                self.core.keyspace.dbs.clear_cached_hash(0);
+                self.core.keyspace.dbs.clear_cached_hash();
             }
             if !self.core.registries.outgoing.current_messages().is_empty() {
                 out.append(self.core.registries.outgoing.current_messages());
@@ -183,12 +187,12 @@ impl Engine {
     /// Caches the prefetcher's key hash for request `i`. In a cluster the key is looked up more than once, and
     /// computing its slot costs more than hashing it.
     #[inline]
-    fn cache_prefetched_hash(&mut self, requests: Requests<'_>, i: usize) {
+    fn cache_prefetched_hash(&mut self, requests: Requests<'_>, i: usize, db: usize) {
         if let (Some(hash), Some(key)) = (
             self.prefetcher.hash(i),
             likely_key(|at| requests.args(i).get(at)),
         ) {
-            self.core.keyspace.dbs.cache_hash(0, key, hash);
+            self.core.keyspace.dbs.cache_hash(db, key, hash);
         }
     }
 
@@ -219,7 +223,9 @@ impl Engine {
                 self.await_tier((id, command, args), requests, i, session)
             }
             Ok(()) => Ok(None),
-            Err(Refusal::Error(error)) if !self.is_passing(&error, command, args) => Err(error),
+            Err(Refusal::Error(error)) if !self.is_passing(&error, command, args, session) => {
+                Err(error)
+            }
             Err(_) => Ok(Some(Stop::Paused)),
         };
         match wait {
@@ -292,11 +298,17 @@ impl Engine {
 
     /// Whether a role change or the end of an import is about to lift a refusal.
     #[cold]
-    fn is_passing(&self, error: &CommandError, command: &Command, args: Args<'_>) -> bool {
+    fn is_passing(
+        &self,
+        error: &CommandError,
+        command: &Command,
+        args: Args<'_>,
+        session: &Session,
+    ) -> bool {
         should_await_role(&self.core, error)
             || self
                 .slot_transfers
-                .awaits_import(&self.core, error, command, args)
+                .awaits_import(&self.core, error, command, args, session)
     }
 
     /// Runs a command that is timed with its neighbours, so it neither blocks nor is administrative. Reusing `args` is

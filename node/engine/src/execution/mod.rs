@@ -21,6 +21,7 @@ mod compound;
 mod consistency;
 mod core;
 mod cross_protocol;
+mod databases;
 pub mod dispatch;
 pub mod eviction;
 mod expiry;
@@ -85,6 +86,7 @@ pub struct Engine {
     pub slot_transfers: slot_transfer::SlotTransfers,
     client_eviction: client_eviction::ClientEviction,
     settings: settings::AppliedSettings,
+    databases: databases::Proposer,
     search: search::SearchTurns,
     cluster_waiters: cluster_wait::ClusterWaiters,
     site: site::SiteStream,
@@ -105,6 +107,7 @@ impl Engine {
     /// Creates an engine without keys. `seed` seeds its RNG.
     pub fn new(node: Arc<Node>, pubsub: Rc<RefCell<Subscriptions>>, seed: u64) -> Self {
         let mut core = Core::new(node, pubsub, seed);
+        core.follow_databases();
         core.follow_search_view();
         let mut site = site::SiteStream::default();
         site.refresh(&core);
@@ -116,6 +119,7 @@ impl Engine {
             slot_transfers: Default::default(),
             client_eviction: Default::default(),
             settings: Default::default(),
+            databases: Default::default(),
             search: Default::default(),
             cluster_waiters: Default::default(),
             site,
@@ -147,6 +151,7 @@ impl Engine {
             return self.read_batch_state(now);
         }
         let before = cluster.refresh(node.cluster.as_ref(), node.mode().is_cluster());
+        self.core.follow_databases();
         self.core.follow_search_view();
         self.site.refresh(&self.core);
         forwarded::follow_switch(&mut self.core);

@@ -103,7 +103,7 @@ impl Engine {
         let is_quiet = !core.has_suspended_script()
             && core.registries.migrating_keys.is_empty()
             && !has_postponed_clients(core)
-            && core.keyspace.dbs[0].tables.visible_len() == core.keyspace.dbs[0].len();
+            && core.keyspace.dbs.visible_len() as u64 == core.keyspace.key_count();
         let is_awaited = core
             .cluster
             .cluster_view()

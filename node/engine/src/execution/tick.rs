@@ -43,6 +43,7 @@ impl Engine {
             return self.compounds().resume_script(SCRIPT_SLICE);
         }
         self.settings.tick_settings(&mut self.core);
+        self.databases.tick(&self.core);
         journal_scripts(&mut self.core);
         store_sample_times(&mut self.core);
         super::forwarded::tick(&mut self.core);

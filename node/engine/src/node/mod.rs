@@ -225,6 +225,14 @@ pub struct DebugFlags {
     pub tls_skipped_records: AtomicU64,
 }
 
+/// Derives a replication ID under which a node with these parameters may write.
+pub fn replication_id(params: &Params, seed: u64) -> Id {
+    match params.runs_raft() {
+        true => Id::new(seed).marked(),
+        false => Id::new(seed),
+    }
+}
+
 impl Node {
     /// Creates a standalone node. The run ID is derived from `seed`.
     pub fn new(params: Params, commands: &'static CommandIndex, seed: u64) -> Self {
@@ -232,8 +240,10 @@ impl Node {
         let mut rng = Rng::new(!seed);
         let limits = params.journal_limits();
         let effects = EffectSink::default();
+        let run_id = new_id(&mut rng);
+        let journal = Journal::new(replication_id(&params, rng.bits()), limits);
         Node {
-            run_id: new_id(&mut rng),
+            run_id,
             replication: Replication::default(),
             indexes: IndexStatus::default(),
             traffic: Traffic::new(params.worker_threads()),
@@ -244,7 +254,7 @@ impl Node {
             process: ProcessContext::default(),
             pause: Arc::default(),
             lazyfree: Lazyfree::new(effects.clone()),
-            journal: Journal::new(Id::new(rng.bits()), limits),
+            journal,
             effects,
             persistence: PersistenceStatus::new(now_ms()),
             file_locks: FileLocks::default(),
@@ -292,7 +302,7 @@ impl Node {
         Node { accounts, ..self }
     }
 
-    /// Partitions the keys by slot, in a single database.
+    /// Partitions the keys by slot.
     #[must_use]
     pub fn by_slot(self, slot_of: SlotOf) -> Self {
         let layout = Layout::BySlot(slot_of);
@@ -323,7 +333,16 @@ impl Node {
     pub fn empty_databases(&self, seed: u64) -> Databases {
         let count = match self.layout {
             Layout::ByHash => self.params.load().databases,
-            Layout::BySlot(_) => 1,
+            Layout::BySlot(_) => {
+                let recorded = self
+                    .cluster
+                    .as_ref()
+                    .map(|it| it.cluster_view().topology.databases().count());
+                self.params
+                    .load()
+                    .cluster_databases
+                    .max(recorded.unwrap_or(1))
+            }
         };
         Databases::new(count, self.layout, seed)
     }

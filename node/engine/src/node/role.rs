@@ -10,7 +10,8 @@ use super::Node;
 use super::effects::{Effect, PersistenceRequest};
 use crate::clients::pause::{FOREVER_MS, PauseScope, Purpose};
 use crate::clients::session::ReplyMode;
-use crate::journal::{Changes, Id};
+use crate::journal::Changes;
+use crate::node::replication_id;
 use crate::process::moment::steady_ms;
 use crate::registries::ClientRegistries;
 use crate::replication::{Failover, Plan, Upstream};
@@ -83,7 +84,7 @@ impl RoleChange<'_> {
                 .effects
                 .emit(Effect::Persistence(PersistenceRequest::Rewrite));
         }
-        let (journal, id) = (&self.node.journal, Id::new(self.rng.bits()));
+        let (journal, id) = (&self.node.journal, replication_id(&params, self.rng.bits()));
         let was_emptied = self.node.replication.set_flushed_for_resync(false);
         match was_emptied && self.node.cluster.is_some() {
             // This node has flushed its keys, so it must not claim the old replication IDs. Members that still have the

@@ -70,6 +70,7 @@ impl Waiter {
             id: *id,
             args: request.args(),
             client: &self.session.client,
+            db: self.session.db,
             took: *took,
             request_bytes: *request_bytes,
             reply_bytes,

@@ -186,11 +186,13 @@ impl Search {
         self.view
             .get_or_insert_with(|| Rc::new(view.clone().into()));
         let before = before.as_deref();
-        if before.is_none_or(|it| slots(it) != slots(view)) {
-            let owned = slots(view).cloned().unwrap_or_default();
+        let home = |view: &ClusterView| view.topology.databases().homes().get(0);
+        if before.is_none_or(|it| (slots(it), home(it)) != (slots(view), home(view))) {
+            let (owned, home) = (slots(view).cloned().unwrap_or_default(), home(view));
             self.jobs.retain(|it| !matches!(it.owner, Owner::Shard(_)));
-            self.indexes
-                .set_scope(Rc::new(move |key| owned.contains(Slot::of(key))));
+            self.indexes.set_scope(Rc::new(move |key| {
+                owned.contains(home.unwrap_or_else(|| Slot::of(key)))
+            }));
         }
         let settings = view.topology.settings();
         if (has_catalog(view) || before.is_some_and(has_catalog))

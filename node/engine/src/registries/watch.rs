@@ -78,9 +78,9 @@ impl Watches {
     }
 
     /// Makes the next EXEC fail for the clients that watch a key which `matches`.
-    pub fn invalidate_keys(&mut self, matches: impl Fn(&[u8]) -> bool) {
+    pub fn invalidate_keys(&mut self, matches: impl Fn(usize, &[u8]) -> bool) {
         for watcher in self.by_client.values_mut() {
-            watcher.is_dirty |= watcher.keys.iter().any(|(_, key)| matches(key));
+            watcher.is_dirty |= watcher.keys.iter().any(|(db, key)| matches(*db, key));
         }
     }
 

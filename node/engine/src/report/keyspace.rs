@@ -1,9 +1,11 @@
 //! INFO keyspace: key counts and TTLs.
 
+use almandine_cluster::topology::Homes;
 use almandine_storage::{Db, Rng};
 
 use super::Source;
 use super::fields::{Fields, Value};
+use crate::stats::DatabaseRequests;
 
 /// Number of keys with a TTL sampled per database.
 const TTL_SAMPLES: usize = 32;
@@ -51,6 +53,58 @@ impl Keyspace {
             );
             out.field(&format!("db{}", db.number), Value::Formatted(text));
         }
+    }
+}
+
+/// The databases of a cluster that has several, or a whole one.
+#[derive(Debug, Clone)]
+pub struct ClusterDatabases {
+    pub count: usize,
+    pub homes: Homes,
+    pub changing: Option<usize>,
+    pub requests: DatabaseRequests,
+}
+
+impl ClusterDatabases {
+    pub fn collect(source: &Source<'_>) -> Option<ClusterDatabases> {
+        let databases = source.shared.cluster_view?.topology.databases();
+        let (count, homes, changing) = (
+            databases.count(),
+            databases.homes().clone(),
+            databases.closed(),
+        );
+        (count > 1 || !homes.is_empty() || changing.is_some()).then(|| ClusterDatabases {
+            count,
+            homes,
+            changing,
+            requests: source.stats.requests.clone(),
+        })
+    }
+
+    /// Writes the INFO fields.
+    pub fn fields(&self, out: &mut dyn Fields) {
+        let used = (0..self.count)
+            .map(|db| (db, self.requests.get(db).per_second))
+            .filter(|it| it.1 > 0);
+        let requests = Vec::from_iter(used.map(|(db, count)| format!("{db}={count}"))).join(",");
+        out.field(
+            "cluster_databases",
+            Value::Formatted(format_args!("{}", self.count)),
+        );
+        out.field(
+            "cluster_whole_databases",
+            Value::Formatted(format_args!("{}", self.homes)),
+        );
+        if let Some(db) = self.changing {
+            out.field(
+                "cluster_changing_database",
+                Value::Formatted(format_args!("{db}")),
+            );
+        }
+        out.field(
+            "cluster_database_requests_per_sec",
+            Value::Formatted(format_args!("{requests}")),
+        );
     }
 }
 

@@ -43,7 +43,7 @@ use almandine_storage::{Databases, Rng};
 use self::clients::Clients;
 use self::commands::{Commands, Errors, Events, Latencies, SlowLog};
 use self::counters::Counters;
-use self::keyspace::Keyspace;
+use self::keyspace::{ClusterDatabases, Keyspace};
 use self::members::{Bus, Members};
 use self::memory::Memory;
 use self::persistence::Persistence;
@@ -104,6 +104,7 @@ pub struct CommandThreadReport {
     pub errors: Errors,
     /// INFO keyspace.
     pub keyspace: Keyspace,
+    pub databases: Option<ClusterDatabases>,
     /// INFO search.
     pub search: search::Search,
     /// LATENCY LATEST.
@@ -168,6 +169,7 @@ impl CommandThreadReport {
             latencies: (detail == Detail::Latencies).then(|| Latencies::collect(source)),
             errors: Errors::collect(source),
             keyspace: Keyspace::collect(source),
+            databases: ClusterDatabases::collect(source),
             search: search::Search::collect(source),
             events: Events::collect(source),
             slow: SlowLog::collect(source),

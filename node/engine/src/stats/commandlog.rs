@@ -287,6 +287,7 @@ mod tests {
                 log.record(
                     &table::index()[id],
                     &ExecutedCommand {
+                        db: 0,
                         id,
                         args,
                         client: &client,

@@ -135,6 +135,7 @@ mod tests {
         while !stats.meter.is_quick(id) && timed < 1000 {
             timed += 1;
             stats.executed(ExecutedCommand {
+                db: 0,
                 id,
                 args: request.args(),
                 client: &Client::internal(),

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 
 use almandine_catalog::{Args, Description, keys};
 use almandine_cluster::slot::SlotSet;
+use almandine_cluster::topology::Homes;
 use almandine_platform::process::CpuTime;
 
 use super::ExecutedCommand;
@@ -101,14 +102,14 @@ impl HotKeys {
     }
 
     /// Records a finished command.
-    pub fn count(&mut self, command: &Description, executed: &ExecutedCommand<'_>) {
+    pub fn count(&mut self, command: &Description, executed: &ExecutedCommand<'_>, homes: &Homes) {
         let micros = u64::try_from(executed.took.as_micros()).unwrap_or(u64::MAX);
         let bytes = (executed.request_bytes + executed.reply_bytes) as u64;
         let usage = Usage { micros, bytes };
         self.all.add(usage);
         if let Some(slots) = &self.plan.slots
             && !executed
-                .slot(command)
+                .slot(command, homes)
                 .is_some_and(|slot| slots.contains(slot))
         {
             return;

@@ -199,6 +199,7 @@ mod tests {
         let request = OwnedRequest::new([&b"get"[..], key.as_bytes()].into_iter());
         let id = table::index().find(b"get").expect("GET exists");
         let executed = ExecutedCommand {
+            db: 0,
             id,
             args: request.args(),
             client: &Client::internal(),

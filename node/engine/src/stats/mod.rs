@@ -23,6 +23,7 @@ pub mod key_sampler;
 pub mod latency;
 pub mod meter;
 pub mod rates;
+mod requests;
 pub mod slots;
 pub mod traffic;
 
@@ -32,6 +33,7 @@ use std::time::{Duration, Instant};
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, CommandError, CommandId, CommandIndex, Description, Flags, keys};
 use almandine_cluster::slot::Slot;
+use almandine_cluster::topology::Homes;
 use almandine_storage::Databases;
 
 use self::commandlog::CommandLog;
@@ -42,6 +44,7 @@ use self::hot_keys::HotKeys;
 use self::latency::LatencyMonitor;
 use self::meter::{Batches, Limits, Meter};
 use self::rates::{Rates, Readings};
+pub use self::requests::DatabaseRequests;
 use self::slots::SlotStats;
 use self::traffic::Traffic;
 use crate::clients::Client;
@@ -64,6 +67,9 @@ pub struct Stats {
     pub hot_keys: Option<Box<HotKeys>>,
     /// Present while `cluster-slot-stats-enabled` is set in cluster mode.
     pub slots: Option<SlotStats>,
+    /// Of the cluster's whole databases.
+    pub homes: Homes,
+    pub requests: DatabaseRequests,
     /// LATENCY.
     pub latency: LatencyMonitor,
     pub rates: Rates,
@@ -141,6 +147,7 @@ pub struct ExecutedCommand<'a> {
     pub id: CommandId,
     pub args: Args<'a>,
     pub client: &'a Client,
+    pub db: usize,
     pub took: Duration,
     /// Bytes of the request.
     pub request_bytes: usize,
@@ -152,12 +159,16 @@ pub struct ExecutedCommand<'a> {
 
 impl ExecutedCommand<'_> {
     /// Returns the slot of the first key or shard channel.
-    fn slot(&self, command: &Description) -> Option<Slot> {
+    fn slot(&self, command: &Description, homes: &Homes) -> Option<Slot> {
         let is_shard_pubsub = command.flags.contains(Flags::PUBSUB) && !command.keys.is_empty();
         let mut first = is_shard_pubsub.then_some(1);
         // If the keys cannot be extracted, the command has been rejected.
         let _ = keys::for_each(command, self.args, |key| first = first.or(Some(key.at)));
-        self.args.get(first?).map(Slot::of)
+        let name = self.args.get(first?)?;
+        Some(match is_shard_pubsub {
+            true => Slot::of(name),
+            false => homes.slot(self.db, name),
+        })
     }
 }
 
@@ -193,6 +204,8 @@ impl Stats {
             times_each_command: false,
             serial_commands: 0,
             sampled: now,
+            homes: Homes::default(),
+            requests: DatabaseRequests::default(),
             clock,
         };
         stats.configure(params);
@@ -304,10 +317,10 @@ impl Stats {
         if let Some(keys) = &mut self.hot_keys
             && keys.is_running(executed.now_ms)
         {
-            keys.count(command, executed);
+            keys.count(command, executed, &self.homes);
         }
         if let Some(slots) = &mut self.slots {
-            slots.count(command, executed);
+            slots.count(command, executed, &self.homes);
         }
         self.sample(command, executed);
         self.log.record(command, executed);
@@ -342,6 +355,7 @@ impl Stats {
 
     /// Samples rates and memory if the interval has passed. Called on the command thread's tick.
     pub fn tick(&mut self, traffic: &Traffic, now_ms: i64) {
+        self.requests.tick(now_ms);
         let now = self.now();
         let elapsed = now.saturating_duration_since(self.sampled);
         if elapsed < SAMPLE_INTERVAL {
@@ -388,6 +402,7 @@ impl Stats {
     pub fn reset(&mut self, baseline: Baseline, dbs: &mut Databases) {
         self.collect_lookups(dbs);
         self.commands.reset();
+        self.requests = DatabaseRequests::default();
         if let Some(slots) = &mut self.slots {
             *slots = SlotStats::default();
         }

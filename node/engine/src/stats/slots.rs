@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use almandine_catalog::Description;
 use almandine_cluster::slot::Slot;
+use almandine_cluster::topology::Homes;
 use almandine_cluster::view::SlotUsage;
 
 use super::ExecutedCommand;
@@ -22,8 +23,13 @@ struct Cost {
 
 impl SlotStats {
     /// Charges a command to the slot of its keys or shard channels, if it has any.
-    pub(super) fn count(&mut self, command: &Description, executed: &ExecutedCommand<'_>) {
-        if let Some(slot) = executed.slot(command) {
+    pub(super) fn count(
+        &mut self,
+        command: &Description,
+        executed: &ExecutedCommand<'_>,
+        homes: &Homes,
+    ) {
+        if let Some(slot) = executed.slot(command, homes) {
             let cost = Cost {
                 took: executed.took,
                 bytes_in: executed.request_bytes as u64,

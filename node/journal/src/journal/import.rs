@@ -226,7 +226,7 @@ impl RdbImport {
 /// Returns the entry's database index if it is below `count`.
 fn db_index(entry: &Entry<'_>, count: usize) -> Result<usize, String> {
     let db = usize::try_from(entry.db).ok().filter(|db| *db < count);
-    db.ok_or_else(|| format!("it uses more databases than the {count} that are configured (a cluster has only database 0)"))
+    db.ok_or_else(|| format!("it uses more databases than the {count} that are configured (see databases, or cluster-databases in a cluster)"))
 }
 
 fn check_indexes(encoded: &[u8]) -> Result<(), String> {

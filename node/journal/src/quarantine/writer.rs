@@ -7,7 +7,7 @@ use std::io::{self, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use almandine_catalog::stream::{Next, RequestSplitter, entry_id_position, is_removal};
+use almandine_catalog::stream::{ABORT_TAG, Next, RequestSplitter, entry_id_position, is_removal};
 use almandine_catalog::{Args, OwnedRequest};
 use almandine_cluster::site::TRIM_TAG;
 use almandine_protocol::write_request;
@@ -30,6 +30,7 @@ pub enum Outcome {
 
 /// Name prefix of a file that is being written.
 const TEMP_PREFIX: &str = ".begun-";
+const ABORTED: &[u8] = b"*2\r\n$4\r\nECHO\r\n$7\r\nABORTED\r\n";
 
 impl Quarantine {
     /// Writes the range to a file and fsyncs it. `read` must append at least one byte, starting at the given offset.
@@ -206,6 +207,8 @@ impl PendingFile {
                         1
                     };
                     keys.note_removal(args.from(1).take(count));
+                } else if args.is(0, "ping") && args.get(1) == Some(ABORT_TAG) {
+                    transaction.copy(args, ABORTED, self)?;
                 } else if is_any(&["ping", "replconf", "script"]) {
                     transaction.has_receipt |= args.is(0, "ping") && args.len() == 2;
                 } else {

@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use almandine_cluster::history::Id;
 use almandine_cluster::id::NodeId;
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
@@ -67,6 +68,9 @@ pub struct Replication {
     pub grace: AckGracePeriod,
     /// How this replica compares with its primary.
     pub verification: verification::Verification,
+    /// An ID under which a standby's source has resumed an older state. It outlasts the link, because the source's
+    /// replicas inherit that state.
+    pub reused_id: Mutex<Option<Id>>,
     /// INFO stats.
     pub counters: Counters,
 }

@@ -21,6 +21,7 @@ fn attempt(
         source_history: None,
         is_requested,
         settled: 4,
+        reused_id: None,
     };
     let mut attempt = Attempt::default();
     move |event| attempt.step(event, &facts)
@@ -105,6 +106,42 @@ fn a_refused_source_that_has_kept_its_id_stays_refused_when_its_stream_is_as_lon
             source_history: Some(History::new(Id::new(id))),
             is_requested: false,
             settled: 9,
+            reused_id: None,
+        };
+        assert_eq!(Attempt::default().step(Event::Compared, &facts), expected);
+    }
+}
+
+#[test]
+fn a_stream_that_has_shrunk_under_its_id_is_refused_despite_consent_and_so_are_its_descendants() {
+    let [reused, restarted, reset] = [1, 2, 3].map(Id::new);
+    let descendant = History::restore(restarted, vec![(reused, 20)]);
+    let refusal = || Effect::RefuseId(reused);
+    for (theirs, reported, reused_id, expected) in [
+        (History::new(reused), SUFFIX, None, refusal()),
+        (
+            History::new(reused),
+            Divergence::None,
+            Some(reused),
+            refusal(),
+        ),
+        (descendant, Divergence::None, Some(reused), refusal()),
+        (
+            History::new(reset),
+            Divergence::Dataset,
+            Some(reused),
+            Effect::Quarantine(Divergence::Dataset),
+        ),
+    ] {
+        let facts = Comparison {
+            source: Source::Foreign(Syncing),
+            history: History::new(reused),
+            end: 9,
+            reported: Some(reported),
+            source_history: Some(theirs),
+            is_requested: false,
+            settled: 0,
+            reused_id,
         };
         assert_eq!(Attempt::default().step(Event::Compared, &facts), expected);
     }

@@ -149,6 +149,32 @@ fn receive_marker(standby: &Topology, site_epoch: u64, claim: Claim) -> Mirror {
 }
 
 #[test]
+fn a_marker_in_the_middle_of_a_batch_ends_the_part_that_may_be_applied() {
+    let [_, standby] = paired();
+    let marker = Marker {
+        site_epoch: 1,
+        claim: Claim {
+            version: 2,
+            slots: SlotSet::default(),
+        },
+        has_open_slots: false,
+    };
+    let requests = [
+        [&b"INCR"[..], b"a"],
+        [b"PING", &marker.encode()],
+        [b"DEL", b"a"],
+    ]
+    .map(|words| OwnedRequest::new(words.into_iter()));
+    let from = |first| requests.iter().map(OwnedRequest::args).zip(1..).skip(first);
+    let mut mirror = Mirror::new(&standby, node_id(2)).unwrap();
+    assert_eq!([0, 1, 2].map(|first| mirror.admit(from(first))), [1, 0, 0]);
+    assert!(matches!(
+        step(&mut mirror, &standby, 50).0,
+        Progress::Held(_)
+    ));
+}
+
+#[test]
 fn a_claim_waits_until_its_keys_would_survive_a_failover() {
     let [_, mut standby] = paired();
     let (node, slots) = (node_id(2), SlotSet::full());

@@ -251,6 +251,7 @@ impl World {
             reported: Some(reported),
             source_history: Some(theirs.history.clone()),
             is_requested: false,
+            reused_id: None,
             settled: node.coordinator.status.settled_offset(
                 &self.topology,
                 shard_id(node.number),
@@ -275,6 +276,7 @@ impl World {
                 SyncEffect::CheckMismatch => Event::NoMismatch,
                 SyncEffect::PartialResync(_) => break true,
                 SyncEffect::FullResync(..) => break false,
+                SyncEffect::RefuseId(_) => panic!("the script never reuses an ID"),
                 SyncEffect::Refuse(_) => {
                     node.is_refusing = true;
                     let node = node_id(node.number);

@@ -19,7 +19,7 @@ use super::latency::Histogram;
 use super::millis;
 use super::site::LinkSummary;
 use crate::console::diagnosis::{Challenge, Credentials};
-use crate::console::usage::{self, Keys, Load, Memory};
+use crate::console::usage::{self, Database, Keys, Load, Memory};
 use crate::health::{self, Phase};
 use crate::history::History;
 
@@ -76,6 +76,8 @@ pub struct Summary {
     load: Option<Load>,
     memory: Option<Memory>,
     keys: Option<Keys>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    databases: Vec<Database>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) vitals: Option<Vitals>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -115,6 +117,7 @@ impl Summary {
             load: report.map(usage::load),
             memory: report.map(usage::memory),
             keys: report.map(usage::keys),
+            databases: report.map(usage::databases).unwrap_or_default(),
             vitals: report.map(|it| vitals(node, it)),
             site_link: LinkSummary::of(node),
         }

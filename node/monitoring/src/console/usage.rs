@@ -70,3 +70,32 @@ pub(super) fn keys(shard: &CommandThreadReport) -> Keys {
         evicted: shard.counters.keyspace.evicted,
     }
 }
+
+/// A database of a cluster, as far as it concerns one node.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Database {
+    number: usize,
+    /// The slot of a whole database.
+    home: Option<usize>,
+    keys: u64,
+    requests_per_s: u64,
+}
+
+/// Lists those that are whole or in use. The limit keeps a summary within one message.
+pub(super) fn databases(shard: &CommandThreadReport) -> Vec<Database> {
+    let Some(databases) = &shard.databases else {
+        return Vec::new();
+    };
+    let mut counts = shard.keyspace.0.iter().peekable();
+    let all = (0..databases.count).map(|number| Database {
+        number,
+        home: databases.homes.get(number).map(|slot| slot.index()),
+        keys: counts
+            .next_if(|it| it.number == number)
+            .map_or(0, |it| it.keys),
+        requests_per_s: databases.requests.get(number).per_second,
+    });
+    let used = all.filter(|it| it.home.is_some() || it.keys + it.requests_per_s > 0);
+    used.take(256).collect()
+}

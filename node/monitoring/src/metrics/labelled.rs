@@ -3,7 +3,7 @@
 use almandine_catalog::params::Params;
 use almandine_engine::replication::{LinkState, Upstream};
 use almandine_engine::report::commands::{CommandStat, Latency};
-use almandine_engine::report::keyspace::Database;
+use almandine_engine::report::keyspace::{ClusterDatabases, Database};
 use almandine_engine::report::replication::ReplicaInfo;
 use almandine_engine::report::{CommandThreadReport, NodeReport};
 use almandine_platform::process;
@@ -234,10 +234,13 @@ pub(super) fn write_command_thread(
     let ratio = thread_report.memory.fragmentation();
     out.single("redis_memory_fragmentation_ratio", Kind::Gauge, help, ratio);
     let count = match node.server.is_cluster {
-        true => 1,
+        true => thread_report.databases.as_ref().map_or(1, |it| it.count),
         false => node.params.databases,
     };
     databases(&thread_report.keyspace.0, count, out);
+    if let Some(databases) = &thread_report.databases {
+        cluster_databases(databases, out);
+    }
     commands(&thread_report.commands.0, out);
     if let Some(latencies) = &thread_report.latencies {
         percentiles(&latencies.0, out);
@@ -283,6 +286,32 @@ fn databases(non_empty: &[Database], count: usize, out: &mut Exposition) {
             let label = format!("db{number}");
             out.series(name, &[("db", &label)], db.map_or(0.0, value));
         }
+    }
+}
+
+fn cluster_databases(databases: &ClusterDatabases, out: &mut Exposition) {
+    let label = |db| format!("db{db}");
+    let (requests, home) = ("almandine_db_requests_total", "almandine_db_home_slot");
+    out.family(
+        requests,
+        Kind::Counter,
+        "Requests by the selected database of a cluster.",
+    );
+    for db in 0..databases.count {
+        let count = databases.requests.get(db).total;
+        out.series(requests, &[("db", &label(db))], count as f64);
+    }
+    out.family(
+        home,
+        Kind::Gauge,
+        "The slot of a whole database, or -1 for a sharded one.",
+    );
+    for db in 0..databases.count {
+        let slot = databases
+            .homes
+            .get(db)
+            .map_or(-1.0, |slot| slot.index() as f64);
+        out.series(home, &[("db", &label(db))], slot);
     }
 }
 

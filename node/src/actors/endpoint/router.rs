@@ -509,6 +509,10 @@ impl Routes for ConnectionRoutes<'_> {
         self.0.targets.owner(&self.0.view, slot)
     }
 
+    fn whole_database(&self, db: usize) -> Option<Slot> {
+        self.0.view.topology.databases().homes().get(db)
+    }
+
     fn layout(&self) -> &[(ShardId, u64)] {
         &self.0.targets.layout
     }

@@ -31,8 +31,9 @@ use std::time::Duration;
 
 use actix::{Actor, Addr, AsyncContext, Context, Handler};
 use almandine_engine::execution::Writer;
-use almandine_engine::journal::{Id, Permit};
+use almandine_engine::journal::Permit;
 use almandine_engine::node::Node;
+use almandine_engine::node::replication_id;
 use almandine_engine::process::moment::steady_ms;
 use almandine_engine::replication::{Failover, Upstream};
 use tokio::sync::Notify;
@@ -204,7 +205,7 @@ impl ReplicationActor {
             .is_some_and(|cluster| cluster.cluster_view().topology.site().is_some());
         if !params.appendonly && !is_paired {
             info!("Freeing the replication backlog: no replica connected within repl-backlog-ttl");
-            let id = Id::new(self.node.seed ^ now_ms as u64);
+            let id = replication_id(&params, self.node.seed ^ now_ms as u64);
             self.node.journal.disable(id);
         }
     }

@@ -9,20 +9,26 @@
 //! Those that change meanwhile, and the keys of further mixed writes, are sent
 //! last, from a [`Capture`] that no write can disturb. A slot is therefore finished whatever its clients do.
 //!
+//! A write to a whole database can name keys of any tables, so all of those count as one slot.
+//!
 //! The export needs no state in the entries, so it runs alongside a snapshot or a full resync.
 
 mod capture;
+mod dataset;
 
+use std::cmp::Ordering;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use self::capture::Capture;
+pub use self::dataset::DatasetExport;
 use super::frozen::SIZE_SAMPLES;
 use super::{Db, EncodeCursor, KeyEncoder, Removed, StoredKey};
 use crate::aof::RequestEncoder;
 use crate::entry::Entry;
 use crate::rdb::{self, Compression, Family};
 use crate::table::prefetch;
+use crate::tables::SLOTS;
 use crate::tier::{Reads, Tier, Unreadable, Window};
 use crate::{Kind, StrRef, Usage, ValueRef};
 
@@ -43,9 +49,10 @@ pub enum KeyUse {
     ReadsSlot,
 }
 
-/// The progress of an export. It is invalid once [`Db::flushes`] changes.
+/// The progress of an export in one database. It is invalid once [`Db::flushes`] changes.
 #[derive(Debug)]
-pub struct SlotExport {
+struct SlotExport {
+    is_whole: bool,
     /// The slots that are not complete, in ascending order. The first is being scanned.
     slots: VecDeque<u16>,
     /// The position in that slot; `None` once the scan has passed all keys.
@@ -137,8 +144,9 @@ fn write_part(
 
 impl SlotExport {
     /// Starts exporting `slots`, which must be in ascending order.
-    pub fn new(slots: impl Iterator<Item = u16>) -> Self {
+    fn new(slots: impl Iterator<Item = u16>) -> Self {
         SlotExport {
+            is_whole: false,
             slots: slots.collect(),
             cursor: Some(0),
             deferred: BTreeSet::new(),
@@ -153,13 +161,21 @@ impl SlotExport {
         }
     }
 
+    /// Starts exporting a whole database.
+    fn whole() -> Self {
+        SlotExport {
+            is_whole: true,
+            ..SlotExport::new(0..SLOTS as u16)
+        }
+    }
+
     /// Returns the number of slots that still have keys to send.
-    pub fn remaining_slots(&self) -> usize {
+    fn remaining_slots(&self) -> usize {
         self.slots.len()
     }
 
     /// Whether every key is synced.
-    pub fn is_complete(&self) -> bool {
+    fn is_complete(&self) -> bool {
         self.slots.is_empty()
     }
 
@@ -168,12 +184,7 @@ impl SlotExport {
     ///
     /// # Errors
     /// The export cannot continue.
-    pub fn advance(
-        &mut self,
-        db: &mut Db,
-        budget: usize,
-        out: &mut Vec<u8>,
-    ) -> Result<(), Unreadable> {
+    fn advance(&mut self, db: &mut Db, budget: usize, out: &mut Vec<u8>) -> Result<(), Unreadable> {
         // Sending twice as fast as writes are queued keeps the queue below half the size of the frozen values.
         let queued = self.capture.as_mut().map_or(0, Capture::take_newly_queued);
         let end = out.len() + budget.max(2 * queued);
@@ -203,6 +214,9 @@ impl SlotExport {
                 break;
             } else if let Some(key) = self.deferred.pop_first() {
                 self.start_deferred(db, key, out)?;
+            } else if self.is_whole && self.slots.len() > 1 {
+                self.slots.pop_front();
+                self.cursor = Some(0);
             } else if self.contested.len() > CAPTURED_KEYS_MAX && self.passes < PASSES_MAX {
                 self.passes += 1;
                 self.deferred = std::mem::take(&mut self.contested);
@@ -291,7 +305,7 @@ impl SlotExport {
     }
 
     /// Spills a part of a frozen value, which shares memory that the spiller cannot free by itself.
-    pub fn spill(&mut self, tier: &Arc<Tier>) -> bool {
+    fn spill(&mut self, tier: &Arc<Tier>) -> bool {
         tier.obstacle().is_none()
             && self
                 .capture
@@ -300,7 +314,7 @@ impl SlotExport {
     }
 
     /// Takes the frozen values that have been sent, which are slow to free.
-    pub fn take_sent(&mut self) -> Option<Removed> {
+    fn take_sent(&mut self) -> Option<Removed> {
         (!self.to_free.is_empty()).then(|| Removed {
             entries: std::mem::take(&mut self.to_free),
             ..Removed::default()
@@ -308,12 +322,12 @@ impl SlotExport {
     }
 
     /// Returns the bytes of writes that were queued since the last [`SlotExport::advance`].
-    pub fn newly_queued(&self) -> usize {
+    fn newly_queued(&self) -> usize {
         self.capture.as_ref().map_or(0, Capture::newly_queued)
     }
 
     /// Returns the bytes that queued writes and copied values take.
-    pub fn memory(&self) -> usize {
+    fn memory(&self) -> usize {
         self.capture.as_ref().map_or(0, Capture::memory)
     }
 
@@ -339,19 +353,19 @@ impl SlotExport {
     }
 
     /// Whether the export has reached `slot`, so that writes to it may have to be forwarded.
-    pub fn has_reached(&self, slot: u16) -> bool {
-        self.slots.front().is_none_or(|&current| slot <= current)
+    fn has_reached(&self, slot: u16) -> bool {
+        self.is_whole || self.slots.front().is_none_or(|&current| slot <= current)
     }
 
     /// Whether a write to `key` should wait, because the value is partly sent and copying it could stop all clients for
     /// long. Neither correctness nor progress depends on this.
-    pub fn should_delay(&self, db: &Db, key: &[u8]) -> bool {
+    fn should_delay(&self, db: &Db, key: &[u8]) -> bool {
         let is_costly = |entry: &Entry| !entry.freezes_cheaply() && entry.kind() != Kind::String;
         self.is_partial(key) && db.tables.get(key).is_some_and(is_costly)
     }
 
     /// Records a write to `keys`, which are in the exported `slot`. Returns whether the caller must forward `request`.
-    pub fn record_write(
+    fn record_write(
         &mut self,
         db: &Db,
         slot: u16,
@@ -359,7 +373,8 @@ impl SlotExport {
         key_use: KeyUse,
         request: &[u8],
     ) -> bool {
-        if self.slots.front() != Some(&slot) {
+        let current = self.slots.front().copied();
+        if current.is_none() || (!self.is_whole && current != Some(slot)) {
             return self.has_reached(slot);
         }
         if let Some(capture) = &mut self.capture {
@@ -367,8 +382,11 @@ impl SlotExport {
             return false;
         }
         let cursor = self.cursor;
-        let is_passed =
-            |key: &[u8]| cursor.is_none_or(|cursor| has_passed(cursor, db.tables.hash(key)));
+        let table_of = |key: &[u8]| db.tables.table_slot(db.tables.hash(key));
+        let is_passed = |key: &[u8]| match table_of(key).cmp(&current) {
+            Ordering::Equal => cursor.is_none_or(|it| has_passed(it, db.tables.hash(key))),
+            order => order.is_lt(),
+        };
         let is_synced = |key: &&[u8]| {
             is_passed(key)
                 && !self.deferred.contains(*key)
@@ -380,7 +398,8 @@ impl SlotExport {
         }
         for &key in keys.iter().filter(|key| is_passed(key)) {
             self.partial.take_if(|(partial, _)| partial == key);
-            if cursor.is_some() {
+            // A hot key of an earlier table would otherwise be sent again after each later one.
+            if cursor.is_some() && table_of(key) == current {
                 self.deferred.insert(key.to_vec());
             } else if !self.deferred.contains(key) {
                 self.contested.insert(key.to_vec());

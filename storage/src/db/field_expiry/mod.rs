@@ -98,7 +98,7 @@ impl FieldExpiryIndex {
         can_keep: impl Fn(i64, i64) -> bool,
     ) {
         let hash = tables.hash(key);
-        let slot = tables.slot_of_hash(hash).unwrap_or(0);
+        let slot = tables.table_slot(hash).unwrap_or(0);
         let Some(entry) = tables.get_mut_hashed(hash, key) else {
             return;
         };
@@ -124,7 +124,7 @@ impl FieldExpiryIndex {
             && let Some(value) = fields_at(tables, hash, key)
             && let Some(time) = value.replace_indexed_expiry(None)
         {
-            let slot = tables.slot_of_hash(hash).unwrap_or(0);
+            let slot = tables.table_slot(hash).unwrap_or(0);
             self.update(slot, hash, Some(time), None);
         }
     }
@@ -438,7 +438,7 @@ impl Db {
         self.no_evict_count -= isize::from(entry.is_no_evict());
         if let Some(time) = indexed_expiry(entry) {
             let hash = self.tables.hash(entry.key());
-            let slot = self.tables.slot_of_hash(hash).unwrap_or(0);
+            let slot = self.tables.table_slot(hash).unwrap_or(0);
             self.field_expiry.update(slot, hash, Some(time), None);
         }
     }

@@ -11,13 +11,17 @@ use almandine_cluster::slot::Slot;
 
 use almandine_tests::resp::{Client, ClientError, Value};
 
+use super::trial::OTHER_DB;
+
 /// The pause between the writer's requests.
 const PACE: Duration = Duration::from_millis(15);
 const LIST_LENGTH: usize = 4;
+/// The slot of the whole database. It moves along with [`moving_slot`], unless that moves key by key.
+pub(super) const HOME: usize = 1;
 
 /// Hash tags of the slots at both ends of the range and in the middle, so that every migration moves some keys.
 pub(super) static TAGS: LazyLock<[String; 3]> = LazyLock::new(|| {
-    [0..50, 8000..8100, 16_350..16_384].map(|slots| {
+    [HOME + 2..50, 8000..8100, 16_350..16_384].map(|slots| {
         let mut tags = (0_u32..).map(|number| format!("{{{number}}}"));
         let found = tags.find(|tag| slots.contains(&Slot::of(tag.as_bytes()).index()));
         found.expect("every slot has a tag")
@@ -30,7 +34,7 @@ pub(super) fn moving_slot() -> usize {
 }
 
 /// A key that is written once, by appending its name to it. A write that is applied twice thus changes the value.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     pub(super) db: usize,
     pub(super) name: String,
@@ -94,7 +98,10 @@ impl Key {
     }
 
     pub(super) fn slot(&self) -> usize {
-        Slot::of(self.name.as_bytes()).index()
+        match self.db {
+            OTHER_DB => HOME,
+            _ => Slot::of(self.name.as_bytes()).index(),
+        }
     }
 
     /// A tenth of the keys are lists, which a trial with a tier spills in parts.
@@ -238,12 +245,13 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn start(nodes: Vec<SocketAddr>, db: usize) -> Writer {
+    pub(super) fn start(nodes: Vec<SocketAddr>, dbs: Vec<usize>) -> Writer {
         let is_stopped = Arc::new(AtomicBool::new(false));
         let stop = is_stopped.clone();
         let thread = thread::spawn(move || {
             let (mut written, mut node) = (Vec::new(), 0);
             while !stop.load(Ordering::Relaxed) {
+                let db = dbs[written.len() / TAGS.len() % dbs.len()];
                 let key = Key::new("live", written.len(), db);
                 let is_acknowledged =
                     request(nodes[node % nodes.len()], db, &key.write()).is_some();
@@ -280,21 +288,22 @@ impl Drop for Writer {
 /// Sends a request, following redirects. Returns `None` unless it succeeds.
 pub(super) fn request(mut node: SocketAddr, db: usize, words: &[&str]) -> Option<Value> {
     let db = db.to_string();
-    let mut first = vec!["SELECT", &db];
+    let mut is_asking = false;
     for _ in 0..3 {
         let mut client = Client::connect(node).ok()?;
         client.timeout(Duration::from_millis(500));
-        match client
-            .pipeline(&[first.clone(), words.to_vec()])
-            .ok()?
-            .pop()?
-        {
+        let mut requests = vec![vec!["SELECT", &db]];
+        requests.extend(is_asking.then(|| vec!["ASKING"]));
+        requests.push(words.to_vec());
+        let mut replies = client.pipeline(&requests).ok()?;
+        // No node may refuse a database that the cluster has, or the write would go to database 0.
+        assert!(
+            !replies[0].text().is_some_and(|it| it.contains("DB index")),
+            "{node} has forgotten database {db}"
+        );
+        match replies.pop()? {
             Value::Error(text) if text.starts_with(b"MOVED") || text.starts_with(b"ASK") => {
-                first = if text.starts_with(b"ASK") {
-                    vec!["ASKING"]
-                } else {
-                    vec!["SELECT", &db]
-                };
+                is_asking = text.starts_with(b"ASK");
                 node = String::from_utf8_lossy(&text)
                     .rsplit(' ')
                     .next()?

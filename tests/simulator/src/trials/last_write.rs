@@ -29,7 +29,7 @@ impl Trial {
                 let node = &trial.nodes[shard.nodes[attempt % shard.nodes.len()]];
                 attempt += 1;
                 let key = Key {
-                    db: trial.db(),
+                    db: trial.dbs()[0],
                     name: format!("{tag}{attempt}:last"),
                 };
                 let is_acknowledged = request(node.address(), key.db, &key.write()).is_some();

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   operations.rs, reshapes.rs   the long operations that have crash points; a new one is one more row
+//!   databases.rs                 sharded and whole databases in a cluster
 //!   steps.rs, tripwire.rs        name the steps, and crash at them
 //!   releases.rs                  rolling upgrades, and nodes of different releases
 //!   schedule.rs                  random faults and operator actions
@@ -20,6 +21,7 @@
 mod addresses;
 mod churn;
 mod clocks;
+mod databases;
 mod endpoint;
 mod eviction;
 mod healing;

@@ -10,7 +10,9 @@ use super::keys::{self, Key, Promise};
 use super::trial::{Done, Mode, OTHER_DB, Persistence, Setting, Trial};
 use super::tripwire;
 use super::tripwire::Fault;
-use super::{addresses, clocks, endpoint, eviction, healing, releases, reshapes, search};
+use super::{
+    addresses, clocks, databases, endpoint, eviction, healing, releases, reshapes, search,
+};
 use crate::os;
 use almandine_tests::golden;
 
@@ -97,6 +99,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     reshapes::PAIR_SWITCHOVER,
     reshapes::MIGRATION,
     reshapes::KEY_MIGRATION,
+    databases::KIND_CHANGE,
     reshapes::SCALE_OUT,
     reshapes::SCALE_IN,
     reshapes::DRAIN,

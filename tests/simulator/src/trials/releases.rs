@@ -28,7 +28,9 @@ pub(super) const ROLLING_CLUSTER: Operation = Operation {
     // A crash during a restart stops both nodes of a shard.
     applies: |setting| is_replicated(setting) && setting.persistence == Persistence::Aof,
     prepare: |trial| {
-        (reshapes::MIGRATION.prepare)(trial)?;
+        reshapes::form(trial, &reshapes::TWO_SHARDS, 2, &[])?;
+        trial.store_saved_keys()?;
+        trial.start_writer();
         install_oldest(trial)
     },
     ..ROLLING_GROUP
@@ -103,12 +105,9 @@ fn try_new_features(trial: &mut Trial) -> Done {
     })
 }
 
-/// Gives the nodes of one deployment in three random releases. Each gets another at its next start, so the faults of a
+/// Gives the nodes random releases. Each gets another at its next start, so the faults of a
 /// schedule also upgrade and roll back nodes.
 pub(super) fn mix(trial: &mut Trial, rng: &mut Rng) -> Done {
-    if !is_replicated(trial.setting) || rng.below(3) != 0 {
-        return Ok(());
-    }
     // The promises of a trial depend on these.
     let needed = if trial.entry.is_some() {
         Feature::Endpoint

@@ -1,5 +1,6 @@
 //! The operations of a cluster: both kinds of slot migration, and the steps of the planner.
 
+use super::databases;
 use super::host::Host;
 use super::keys::moving_slot;
 use super::operations::{Operation, is_replicated};
@@ -156,19 +157,22 @@ fn empty_spare(trial: &mut Trial) -> Done {
 }
 
 fn start(trial: &mut Trial, nodes: &[(&'static str, &str)], shards: usize) -> Done {
-    form(trial, nodes, shards)?;
+    databases::form(trial, nodes, shards)?;
     trial.store_saved_keys()?;
     trial.start_writer();
     Ok(())
 }
 
 /// Forms a cluster of nodes with these roles and zones. The first `shards` pairs become shards.
-pub(super) fn form(trial: &mut Trial, nodes: &[(&'static str, &str)], shards: usize) -> Done {
+pub(super) fn form(
+    trial: &mut Trial,
+    nodes: &[(&'static str, &str)],
+    shards: usize,
+    args: &[&str],
+) -> Done {
     for (role, zone) in nodes {
-        trial.add(
-            role,
-            &["--cluster-enabled", "yes", "--availability-zone", zone],
-        );
+        let own = ["--cluster-enabled", "yes", "--availability-zone", zone];
+        trial.add(role, &[&own, args].concat());
     }
     trial.set_seeds(nodes.len());
     trial.nodes.iter().for_each(Host::start);
@@ -177,10 +181,10 @@ pub(super) fn form(trial: &mut Trial, nodes: &[(&'static str, &str)], shards: us
             .iter()
             .all(|node| node.text("CLUSTER NODES").lines().count() == nodes.len())
     })?;
-    let ranges: &[&str] = if shards == 1 {
-        &["0 16383"]
-    } else {
-        &["0 16283", "16284 16383"]
+    let ranges: &[&str] = match shards {
+        1 => &["0 16383"],
+        2 => &["0 16283", "16284 16383"],
+        _ => &["0 7999", "8000 16283", "16284 16383"],
     };
     for (shard, range) in ranges.iter().enumerate() {
         // A request that has timed out may still be committed.
@@ -244,32 +248,12 @@ fn migrate_keys(trial: &mut Trial) -> Done {
         target.call(&format!("CLUSTER SETSLOT {slot} IMPORTING {source_id}"))?;
         source.call(&format!("CLUSTER SETSLOT {slot} MIGRATING {target_id}"))?;
     }
-    loop {
-        let keys = almandine_tests::golden::flatten(
-            source.call(&format!("CLUSTER GETKEYSINSLOT {slot} 15"))?,
-        );
-        if keys.is_empty() {
-            break;
-        }
-        let port = target.port.to_string();
-        let words = [
-            "MIGRATE",
-            "127.0.0.1",
-            &port,
-            "",
-            "0",
-            "20000",
-            "REPLACE",
-            "KEYS",
-        ];
-        let request: Vec<&str> = words.into_iter().chain(keys.split(' ')).collect();
-        match source.client()?.call(&request) {
-            Ok(reply) if !reply.is_error() => {}
-            other => return Err(format!("MIGRATE: {other:?}")),
-        }
-        // The periodic fsync may come at the worst moment.
-        if trial.setting.persistence == Persistence::Aof {
-            source.sync_aof();
+    for db in trial.dbs() {
+        while migrate_some(source, target, db)? {
+            // The periodic fsync may come at the worst moment.
+            if trial.setting.persistence == Persistence::Aof {
+                source.sync_aof();
+            }
         }
     }
     if is_assigned {
@@ -281,6 +265,24 @@ fn migrate_keys(trial: &mut Trial) -> Done {
     source
         .call(&format!("CLUSTER SETSLOT {slot} NODE {target_id}"))
         .map(drop)
+}
+
+/// Returns whether `db` had any keys in the slot.
+fn migrate_some(source: &Host, target: &Host, db: usize) -> Result<bool, String> {
+    let (mut client, slot, port) = (source.client()?, moving_slot(), target.port);
+    let mut call = |line: String| match client.call(&Vec::from_iter(line.split(' '))) {
+        Ok(reply) if !reply.is_error() => Ok(almandine_tests::golden::flatten(reply)),
+        other => Err(format!("{line}: {other:?}")),
+    };
+    call(format!("SELECT {db}"))?;
+    let keys = call(format!("CLUSTER GETKEYSINSLOT {slot} 15"))?;
+    if !keys.is_empty() {
+        // The two spaces enclose an empty key.
+        call(format!(
+            "MIGRATE 127.0.0.1 {port}  {db} 20000 REPLACE KEYS {keys}"
+        ))?;
+    }
+    Ok(!keys.is_empty())
 }
 
 fn converge(trial: &mut Trial, layout: &str) -> Done {

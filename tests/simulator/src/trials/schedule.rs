@@ -11,7 +11,7 @@ use super::host::Host;
 use super::keys::{moving_slot, request};
 use super::trial::{Done, Mode, Setting, Trial};
 use super::tripwire::{self, Fault, Trigger};
-use super::{Options, churn, clocks, endpoint, eviction, releases, report, reshapes};
+use super::{Options, churn, clocks, databases, endpoint, eviction, releases, report, reshapes};
 use crate::os::forks::Side;
 use crate::os::{self, Condition, Survivors};
 
@@ -45,10 +45,13 @@ pub(super) fn run_all(options: Options, seeds: Range<u64>) -> Done {
         &Vec::from_iter(cases.filter(|(setting, fault)| setting.keeps_saved(*fault))),
     );
     let mut trial = Trial::new(setting, fault, options);
-    if setting.mode != Mode::Standalone && rng.below(2) == 0 {
-        reshapes::form(&mut trial, &reshapes::TWO_SHARDS, 2)?;
-    } else {
-        trial.form_shard()?;
+    let is_replicated = setting.mode != Mode::Standalone;
+    let is_cluster = is_replicated && rng.below(2) == 0;
+    let has_older_releases = is_replicated && rng.below(3) == 0;
+    match (is_cluster, has_older_releases) {
+        (true, true) => reshapes::form(&mut trial, &reshapes::TWO_SHARDS, 2, &[])?,
+        (true, false) => databases::form(&mut trial, &reshapes::TWO_SHARDS, 2)?,
+        (false, _) => trial.form_shard()?,
     }
     trial.store_saved_keys()?;
     eviction::store_cache(&mut trial)?;
@@ -56,7 +59,9 @@ pub(super) fn run_all(options: Options, seeds: Range<u64>) -> Done {
     if setting.mode == Mode::Durable && trial.keeps_acknowledged {
         endpoint::start(&mut trial, 2)?;
     }
-    releases::mix(&mut trial, &mut rng)?;
+    if has_older_releases {
+        releases::mix(&mut trial, &mut rng)?;
+    }
     for seed in seeds {
         if os::outside(|| report::branch(format!("schedules --seed {seed}"))) == Side::Child {
             os::reseed(seed);

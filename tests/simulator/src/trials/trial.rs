@@ -16,8 +16,10 @@ use crate::os;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between polls doubles up to this.
 const POLL_MAX: Duration = Duration::from_millis(200);
-/// The database of half of the keys outside a cluster.
+/// The database of half of the keys outside a cluster. In a cluster it is whole.
 pub(super) const OTHER_DB: usize = 3;
+/// A cluster's second sharded database.
+pub(super) const SHARDED_DB: usize = 1;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Persistence {
@@ -106,6 +108,8 @@ pub(super) struct Trial {
     /// The nodes that the crash has stopped.
     pub(super) crashed: Vec<usize>,
     pub(super) is_cluster: bool,
+    /// The databases besides 0 that have keys.
+    pub(super) other_dbs: &'static [usize],
     /// Whether the operation makes a replica differ on purpose.
     pub(super) expects_mismatch: bool,
     options: Options,
@@ -126,6 +130,7 @@ impl Trial {
             has_succeeded: false,
             crashed: Vec::new(),
             is_cluster: false,
+            other_dbs: &[OTHER_DB],
             expects_mismatch: false,
             options,
         }
@@ -239,7 +244,9 @@ impl Trial {
             host.add_endpoint();
         }
         host.add_args(args);
-        self.is_cluster |= args.contains(&"--cluster-enabled");
+        if args.contains(&"--cluster-enabled") {
+            (self.is_cluster, self.other_dbs) = (true, &[]);
+        }
         self.nodes.push(host);
         self.nodes.len() - 1
     }
@@ -304,14 +311,19 @@ impl Trial {
     }
 
     pub(super) fn keys(&self, kind: &str, count: usize) -> Vec<Key> {
-        let db = |number: usize| if number < count / 2 { 0 } else { self.db() };
+        let db = |number: usize| match self.other_dbs.len() {
+            others if others > 0 && number >= count / 2 => self.other_dbs[number % others],
+            _ => 0,
+        };
         (0..count)
             .map(|number| Key::new(kind, number, db(number)))
             .collect()
     }
 
-    pub(super) fn db(&self) -> usize {
-        if self.is_cluster { 0 } else { OTHER_DB }
+    /// Returns the databases that writers use. The first has keys on every shard.
+    pub(super) fn dbs(&self) -> Vec<usize> {
+        let first = self.is_cluster.then_some(0);
+        Vec::from_iter(first.into_iter().chain(self.other_dbs.iter().copied()))
     }
 
     pub(super) fn promise(&mut self, keys: Vec<Key>, promise: Promise) {
@@ -358,6 +370,6 @@ impl Trial {
     /// Keeps writing new keys until the restart.
     pub(super) fn start_writer(&mut self) {
         let nodes = self.nodes.iter().map(Host::address).collect();
-        self.writer = Some(Writer::start(nodes, self.db()));
+        self.writer = Some(Writer::start(nodes, self.dbs()));
     }
 }

@@ -198,6 +198,7 @@ mod tests {
         buffer.append(0, &[0; 100]);
         assert_eq!(buffer.sources_without_base(), [address()]);
         let file = ShardFile {
+            has_whole_databases: false,
             position: None,
             name: String::new(),
             source: String::new(),
@@ -236,6 +237,7 @@ mod tests {
         let mut buffer = buffer();
         for offset in [110, 200, 210, 220] {
             let shards = vec![ShardPoint {
+                homes: std::sync::Arc::default(),
                 track: 0,
                 offset,
                 slots: SlotSet::full().into(),

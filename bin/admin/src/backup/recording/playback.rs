@@ -4,6 +4,7 @@ use std::str::FromStr;
 
 use almandine_catalog::Args;
 use almandine_cluster::slot::SlotSet;
+use almandine_cluster::topology::Homes;
 use almandine_protocol::{Batch, Limits, Parser};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 
@@ -48,6 +49,7 @@ pub(crate) struct Playback {
     pub(crate) dir: Location,
     pub(crate) time: Time,
     pub(crate) shards: Vec<Shard>,
+    pub(crate) homes: Homes,
     segments: Vec<FileInfo>,
 }
 
@@ -137,6 +139,7 @@ impl Playback {
                 dir: dir.clone(),
                 time: point.from,
                 shards,
+                homes: Homes::clone(&point.shards[0].homes),
                 segments,
             }));
         }

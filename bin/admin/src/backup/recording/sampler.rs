@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use almandine_cluster::slot::{Slot, SlotSet};
+use almandine_cluster::topology::Homes;
 use anyhow::{Context, Error, Result, anyhow, ensure};
 
 use super::recorder::Shared;
@@ -20,6 +21,7 @@ struct Primary {
     tap: Option<Tap>,
     /// The slots of the last reply, as text and parsed.
     slots: (String, Arc<SlotSet>),
+    homes: Arc<Homes>,
 }
 
 pub(super) struct Sampler {
@@ -117,6 +119,8 @@ impl Primary {
             .context("unexpected reply to REPLCONF position")?;
         let position = Position::try_from(position.to_owned())?;
         if self.slots.0 != slots {
+            let homes = slots.split(' ').find(|word| word.contains('='));
+            self.homes = Arc::new(homes.unwrap_or_default().parse()?);
             self.slots = (
                 slots.to_owned(),
                 Arc::new(
@@ -136,6 +140,7 @@ impl Primary {
             track: self.tap.insert(tap).track,
             offset: position.offset,
             slots: self.slots.1.clone(),
+            homes: self.homes.clone(),
         })
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use almandine_cluster::history::History;
 use almandine_cluster::slot::{SLOTS, SlotSet};
+use almandine_cluster::topology::Homes;
 use anyhow::{Context, Error, Result};
 use serde::{Deserialize, Serialize};
 
@@ -71,16 +72,22 @@ pub(crate) struct ShardPoint {
     pub(crate) track: TrackId,
     pub(crate) offset: u64,
     pub(crate) slots: Arc<SlotSet>,
+    #[serde(default, skip_serializing_if = "Homes::is_empty")]
+    pub(crate) homes: Arc<Homes>,
 }
 
 impl Point {
-    /// Whether each slot has exactly one owner.
+    /// Whether each key has exactly one owner.
     pub(crate) fn is_complete(&self) -> bool {
         let mut covered = SlotSet::default();
         self.shards
             .iter()
             .for_each(|it| covered.union_with(&it.slots));
         covered.len() == SLOTS
+            && self
+                .shards
+                .iter()
+                .all(|it| it.homes == self.shards[0].homes)
             && self.shards.iter().map(|it| it.slots.len()).sum::<usize>() == SLOTS
     }
 }

@@ -355,8 +355,9 @@ fn dataset_bytes(deployment: &Deployment) -> u64 {
 /// large.
 fn unevictable_bytes(deployment: &Deployment, target: &Node) -> u64 {
     let without_ttl = |node: &Node| {
-        let (_, db) = node.info.as_ref().ok()?.numbered("db").next()?;
-        let (keys, expiring): (u64, u64) = (db.number("keys")?, db.number("expires")?);
+        let info = node.info.as_ref().ok()?;
+        let sum = |name| info.numbered("db").filter_map(|it| it.1.number(name)).sum();
+        let (keys, expiring): (u64, u64) = (sum("keys"), sum("expires"));
         Some(node.dataset_bytes()?.checked_div(keys)? * keys.saturating_sub(expiring))
     };
     match target.get("maxmemory_policy") {

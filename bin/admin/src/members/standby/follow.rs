@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use almandine_cluster::site::REFUSES_LINK;
+use almandine_cluster::site::{REFUSES_LINK, REUSED_ID};
 use almandine_cluster::slot::SLOTS;
 use almandine_cluster::topology::{ExternalPrimary, Site};
 use anyhow::{Result, bail, ensure};
@@ -191,7 +191,7 @@ fn wait_for_copy(operation: &mut Operation) -> Result<()> {
             .filter(|it| it.get("master_sync_in_progress") != Some("1"));
         let mut problems = idle.filter_map(Node::site_link_problem);
         refusal = problems
-            .find(|it| it.starts_with(REFUSES_LINK))
+            .find(|it| it.starts_with(REFUSES_LINK) || it.contains(REUSED_ID))
             .map(str::to_owned);
         if refusal.is_none() {
             last_accepted = Instant::now();

@@ -2,7 +2,7 @@
 
 use almandine_catalog::{Acl, ArgNote, Deprecated, Flags, Group, Traits};
 
-use super::{client, layout, members, migration, quarantine, scan, show, slots, usage};
+use super::{client, database, layout, members, migration, quarantine, scan, show, slots, usage};
 use crate::commands::{Command, NodeHandler, Run, settings};
 
 /// Flags of the subcommands that change the cluster.
@@ -113,6 +113,7 @@ pub static COMMANDS: &[Command] = &[
 ];
 
 const SUBCOMMANDS: &[Command] = &[
+    database::DATABASE,
     layout::LAYOUT,
     migration::CANCELSLOTMIGRATIONS,
     migration::FLUSHSLOT,

@@ -71,13 +71,13 @@ pub(super) fn replicate(call: &mut NodeCall<'_>) -> CommandResult {
     let primary = parse_node_id(call.args, 2).ok_or_else(|| unknown_node(call.args, 2))?;
     let topology = topology(call)?;
     let is_other_primary = node != primary && topology.is_primary(primary);
-    if is_other_primary && topology.owns_keys(node) && call.dbs[0].tables.visible_len() > 0 {
+    if is_other_primary && topology.owns_keys(node) && call.dbs.visible_len() > 0 {
         return Err(CommandError::new(
             "ERR To set a master the node must be empty and without assigned slots.",
         ));
     }
     let change = Change::Replicate { node, primary };
-    let is_empty = !topology.owns_keys(node) || call.dbs[0].tables.visible_len() == 0;
+    let is_empty = !topology.owns_keys(node) || call.dbs.visible_len() == 0;
     if topology.member(primary).is_none() && is_empty && !call.in_exec {
         // MEET returns before every node has applied it, so the Raft log decides. A node that is still joining
         // holds its proposals until it is a member.

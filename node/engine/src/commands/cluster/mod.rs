@@ -4,6 +4,7 @@
 //! committed.
 
 mod client;
+mod database;
 mod entries;
 mod layout;
 mod lettuce;

@@ -108,6 +108,11 @@ fn skip_to(slot: Option<Slot>, db: &Db, reply: &mut Reply<'_>) -> CommandResult 
 
 fn clusterscan(call: &mut NodeCall<'_>) -> CommandResult {
     let routing = &call.cluster.cluster_mode_view().ok_or(DISABLED)?.routing;
+    if call.dbs[call.db].tables.home().is_some() {
+        return Err(CommandError::new(
+            "ERR CLUSTERSCAN cannot list a whole database. Use SCAN on its primary or on the endpoint",
+        ));
+    }
     let (options, explicit_slot) = options(call.args)?;
     let pattern_slot = options.pattern().and_then(slot_of_pattern);
     let (only, db, reply) = (

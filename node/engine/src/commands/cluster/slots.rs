@@ -70,7 +70,7 @@ fn parse_ranges(call: &NodeCall<'_>) -> Result<Vec<Slot>, CommandError> {
 
 pub(super) fn flushslots(call: &mut NodeCall<'_>) -> CommandResult {
     let node = require_cluster_mode(call)?;
-    if call.dbs[0].tables.visible_len() > 0 {
+    if call.dbs.visible_len() > 0 {
         let text = "ERR DB must be empty to perform CLUSTER FLUSHSLOTS.";
         return Err(CommandError::new(text));
     }
@@ -130,7 +130,7 @@ fn importing(call: &mut NodeCall<'_>, node: NodeId, slot: Slot) -> CommandResult
 fn assign(call: &mut NodeCall<'_>, by: NodeId, slot: Slot) -> CommandResult {
     let to = parse_node_id(call.args, 4).ok_or_else(|| unknown_node(call.args, 4))?;
     let is_primary = topology(call)?.is_primary(to);
-    let has_keys = call.dbs[0].tables.count_in_slot(slot.into()) > 0;
+    let has_keys = call.dbs.count_in_slot(slot.into()) > 0;
     if is_primary && to != by && has_keys && owns(call, by, slot)? {
         return Err(CommandError::text(format!(
             "ERR Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."

@@ -17,7 +17,7 @@ pub(super) fn countkeysinslot(call: &mut NodeCall<'_>) -> CommandResult {
     require_cluster_mode(call)?;
     let slot = valid_slot(call.args.integer(2)?).ok_or(CommandError::new("ERR Invalid slot"))?;
     call.reply
-        .length(call.dbs[0].tables.count_in_slot(slot.into()));
+        .length(call.dbs[call.db].tables.count_in_slot(slot.into()));
     Ok(())
 }
 
@@ -27,7 +27,7 @@ pub(super) fn getkeysinslot(call: &mut NodeCall<'_>) -> CommandResult {
     let slot = valid_slot(number).filter(|_| count >= 0);
     let slot = slot.ok_or(CommandError::new("ERR Invalid slot or number of keys"))?;
     let count = usize::try_from(count).unwrap_or(usize::MAX);
-    let keys = call.dbs[0].tables.keys_in_slot(slot.into(), count);
+    let keys = call.dbs[call.db].tables.keys_in_slot(slot.into(), count);
     write_bulks(&mut call.reply, &keys);
     Ok(())
 }
@@ -42,7 +42,7 @@ pub(super) fn slot_stats(call: &mut NodeCall<'_>) -> CommandResult {
         None => &Metric::ALWAYS,
     };
     let usage = |slot: Slot| SlotUsage {
-        keys: call.dbs[0].tables.count_in_slot(slot.into()) as u64,
+        keys: call.dbs.count_in_slot(slot.into()) as u64,
         ..stats.map(|stats| stats.usage(slot)).unwrap_or_default()
     };
     let value = if args.len() == 5 && args.is(2, "slotsrange") {

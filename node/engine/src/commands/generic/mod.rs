@@ -1,6 +1,7 @@
 //! Commands for keys of any type.
 
 mod bless;
+mod crossing;
 mod dump;
 mod entries;
 mod expire;
@@ -16,6 +17,7 @@ use almandine_storage::glob::NameFilter;
 use almandine_storage::tier::{Cold, Reads};
 use almandine_storage::{Db, Kind, StringEncoding, Value, ValueRef};
 
+use self::crossing::Crossing;
 pub use self::entries::COMMANDS;
 use super::{Call, CommandResult, NodeCall};
 
@@ -36,6 +38,7 @@ fn copy(call: &mut NodeCall<'_>) -> CommandResult {
     if target_db == call.db && source == target {
         return Err(SAME_OBJECT);
     }
+    let crossing = Crossing::admit(call, source, (target_db, target))?;
     let found = call.dbs[call.db].get(source).map(ValueRef::kind);
     let source_exists = found.is_some();
     let is_target_missing = source_exists && !call.dbs[target_db].touch(target);
@@ -66,6 +69,7 @@ fn copy(call: &mut NodeCall<'_>) -> CommandResult {
         call.changes
             .modified(target_db, target, Class::GENERIC, "copy_to");
         call.changes.overwritten(target_db, target, old, new);
+        crossing.journal_arrival(call);
     }
     call.reply.integer(i64::from(is_possible));
     Ok(())
@@ -91,15 +95,21 @@ fn move_(call: &mut NodeCall<'_>) -> CommandResult {
         4 if call.args.is(3, "replace") => true,
         _ => return Err(call.command.wrong_arity()),
     };
-    if call.services.mode().is_cluster() {
+    if call.services.mode().is_cluster() && call.dbs.count() == 1 {
         return Err(CommandError::new("ERR MOVE is not allowed in cluster mode"));
     }
     let (key, target_db) = (call.args.at(1), call.database(2)?);
     if target_db == call.db {
         return Err(SAME_OBJECT);
     }
+    let crossing = Crossing::admit(call, key, (target_db, key))?;
     let is_possible = call.dbs[call.db].touch(key) && (!call.dbs[target_db].touch(key) || replaces);
     if is_possible {
+        if crossing.is_exported
+            && let Some(value) = call.dbs[call.db].peek(key)
+        {
+            value.load_all(&mut call.session.parts)?;
+        }
         thaw_etag(&mut call.dbs[target_db], key)?;
     }
     if is_possible && let Some((value, expire_at)) = call.dbs[call.db].take(key) {
@@ -110,6 +120,10 @@ fn move_(call: &mut NodeCall<'_>) -> CommandResult {
         call.changes.touch(target_db, key);
         call.changes
             .notify(target_db, key, Class::GENERIC, "move_to");
+        if crossing.is_exported {
+            crossing.journal_arrival(call);
+            call.changes.journal(&[b"UNLINK", key]);
+        }
     }
     call.reply.integer(i64::from(is_possible));
     Ok(())

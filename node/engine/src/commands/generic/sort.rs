@@ -199,8 +199,11 @@ fn store(call: &mut NodeCall<'_>, target: &[u8], results: &[&[u8]]) {
 impl<'a> Query<'a> {
     fn parse(call: &NodeCall<'a>, may_store: bool) -> Result<Self, CommandError> {
         let args = call.args;
-        let is_in_cluster = call.services.mode().is_cluster();
-        let slot = is_in_cluster.then(|| Slot::of(args.at(1)));
+        // A replica may not know yet that the database is whole.
+        let is_sharded = call.services.mode().is_cluster()
+            && call.dbs[call.db].tables.home().is_none()
+            && !call.origin.is_replay();
+        let slot = is_sharded.then(|| Slot::of(args.at(1)));
         let mut query = Query {
             count: -1,
             ..Query::default()

@@ -36,7 +36,10 @@ pub(super) fn reply_position(call: &mut NodeCall<'_>) -> CommandResult {
     let journal = call.services.journal();
     journal.enable();
     let history = journal.history().encode(journal.offset());
-    call.reply.bulk(format!("{history} {slots}").as_bytes());
+    let homes = call.cluster.topology().map(|it| it.databases().homes());
+    let homes = homes.filter(|it| !it.is_empty()).map(|it| format!(" {it}"));
+    let text = format!("{history} {slots}{}", homes.unwrap_or_default());
+    call.reply.bulk(text.as_bytes());
     Ok(())
 }
 

@@ -7,6 +7,7 @@ use almandine_cluster::slot::Slot;
 use almandine_lua::Dialect;
 
 use super::script::origin;
+use crate::cluster::databases::slot_of;
 use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::scripting::scripts::{self, Digest};
 use crate::scripting::{Compound, Script};
@@ -96,7 +97,7 @@ fn call_function(call: &mut NodeCall<'_>, is_read_only: bool) -> CommandResult {
 }
 
 fn declared_slot(call: &NodeCall<'_>, keys: usize) -> Option<Slot> {
-    (keys > 0 && call.cluster.is_cluster()).then(|| Slot::of(call.args.at(3)))
+    (keys > 0 && call.cluster.is_cluster()).then(|| slot_of(&call.dbs[call.db], call.args.at(3)))
 }
 
 /// Parses and validates `numkeys` at argument 2.

@@ -7,9 +7,9 @@ use almandine_catalog::{Acl, ArgNote, CommandError, Flags, Group, REDIS_VERSION}
 use almandine_storage::rdb::RdbBuilder;
 
 use crate::commands::{Command, CommandResult, NodeCall, Run};
-use crate::journal::Id;
 use crate::journal::import::write_position;
 use crate::node::effects::{Effect, EffectSink, EmptySnapshot, PersistenceRequest};
+use crate::node::replication_id;
 use crate::registries::KeyChange;
 use crate::registries::wait::Wait;
 
@@ -152,7 +152,7 @@ fn save_empty_snapshot(call: &mut NodeCall<'_>, reply: Option<Arc<DeferredReply>
         // The FLUSHALL gets its offset only at the end of the batch. One byte under a new replication ID stands for it:
         // the file then outranks every earlier snapshot of the shard, and no node can resume from it.
         let (mut history, offset) = (journal.history(), journal.offset());
-        history.switch_id(Id::new(call.rng.bits()), offset);
+        history.switch_id(replication_id(call.params, call.rng.bits()), offset);
         write_position(&mut file, &history, offset + 1, 0);
     }
     call.scripting

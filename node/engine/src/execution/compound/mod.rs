@@ -11,6 +11,7 @@ mod tests;
 use std::time::{Duration, Instant};
 
 use almandine_acl::{Context, Denial, Reason};
+use almandine_catalog::stream::ABORT_TAG;
 use almandine_catalog::{Args, CommandError};
 use almandine_lua::{LogLevel, LuaVm, Step};
 use almandine_protocol::{Reply, Version};
@@ -280,6 +281,7 @@ impl Compounds<'_> {
             id: queued.id,
             args: queued.request.args(),
             client: &session.client,
+            db: session.db,
             took: now.saturating_duration_since(execution.started),
             request_bytes: queued.request.wire_size(),
             reply_bytes,
@@ -300,7 +302,7 @@ impl Compounds<'_> {
             && self.eviction.evict_for_request(self.core, || 0) == EvictionProgress::Exhausted
             && !std::mem::take(&mut self.eviction.delays_request);
         self.eviction.delays_request = false;
-        if let Err(error) = admit_script(self.core, &script, lacks_memory) {
+        if let Err(error) = admit_script(self.core, &script, session.db, lacks_memory) {
             self.core.stats.failed(script.command, error.code());
             Reply::new(out, session.version).error(error.text_bytes());
             return None;
@@ -516,6 +518,7 @@ impl Engine {
                 if run.has_written {
                     // The new primary may still be reading this node's stream, and must not get half a script.
                     self.core.node.replication.detach_all();
+                    (self.core.keyspace.changes).journal_unawaited(&[b"PING", ABORT_TAG]);
                 }
             }
             self.start_batch(Moment::now());

@@ -8,6 +8,7 @@ use almandine_protocol::Reply;
 use super::{Compounds, ScriptRun};
 use crate::clients::reply_limit::ReplyLimit;
 use crate::clients::session::Session;
+use crate::cluster::databases::home;
 use crate::commands::{Command, table};
 use crate::execution::admission::{check_stale_data, check_writable};
 use crate::execution::routing::{admit_slots, first_slot};
@@ -34,8 +35,8 @@ impl Compounds<'_> {
     pub(super) fn run_script_call(&mut self, run: &mut ScriptRun, session: &mut Session) {
         self.admit_and_run(run, session);
         if self.core.cluster.is_cluster() {
-            // Database 0 caches a key's hash by the key's address, and the script's next command reuses that buffer.
-            self.core.keyspace.dbs.clear_cached_hash(0);
+            // A database caches a key's hash by the key's address, and the script's next command reuses that buffer.
+            self.core.keyspace.dbs.clear_cached_hash();
         }
     }
 
@@ -146,7 +147,7 @@ impl Compounds<'_> {
             .map_err(|error| script_routing_error(&error, command))?;
         if self.core.cluster.is_cluster()
             && script.flags.needs_single_slot()
-            && let Some(slot) = first_slot(command, args)
+            && let Some(slot) = first_slot(&self.core.keyspace.dbs[session.db], command, args)
             && *script.slot.get_or_insert(slot) != slot
         {
             return Err(OTHER_SLOT);
@@ -156,7 +157,7 @@ impl Compounds<'_> {
         if self.slot_transfers.is_running()
             && self
                 .slot_transfers
-                .awaits_slot_owner(self.core, command, args)
+                .awaits_slot_owner(self.core, command, args, session.db)
         {
             return Err(NOT_LOCAL);
         }
@@ -169,6 +170,7 @@ impl Compounds<'_> {
 pub(super) fn admit_script(
     core: &mut Core,
     script: &Script,
+    db: usize,
     lacks_memory: bool,
 ) -> Result<(), CommandError> {
     let flags = script.flags;
@@ -181,7 +183,10 @@ pub(super) fn admit_script(
             false => Ok(()),
         };
     }
-    if has(ScriptFlags::NO_CLUSTER) && core.node.mode().is_cluster() {
+    if has(ScriptFlags::NO_CLUSTER)
+        && core.node.mode().is_cluster()
+        && home(&core.keyspace.dbs[db]).is_none()
+    {
         return Err(CommandError::new(
             "ERR Can not run script on cluster, 'no-cluster' flag is set.",
         ));

@@ -314,11 +314,13 @@ impl Engine {
         }
         out.append(self.core.registries.outgoing.current_messages());
         let after = write_stamp(&self.core);
-        self.core
-            .forwarding
-            .current
-            .as_mut()?
-            .end_request(args, after, stop, session, out.len());
+        self.core.forwarding.current.as_mut()?.end_request(
+            (args, &self.core.keyspace.dbs),
+            after,
+            stop,
+            session,
+            out.len(),
+        );
         stop.or(is_alone.then_some(Stop::OutputFull))
     }
 }

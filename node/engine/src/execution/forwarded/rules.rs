@@ -1,6 +1,8 @@
 //! The admission of forwarded requests.
 
+use almandine_catalog::databases::covers_selected;
 use almandine_catalog::{Cause, CommandError, Flags, Group, Traits};
+use almandine_cluster::refusal;
 use almandine_cluster::slot::{SLOTS, Slot};
 use almandine_cluster::view::Redirection;
 use almandine_datatypes::cursor::Cursors;
@@ -12,13 +14,13 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::is_queued;
 use super::transfer::forwarded;
-use crate::cluster::errors::redirection_error;
+use crate::cluster::databases::{home, require_open};
+use crate::cluster::errors::{redirection_error, refusal_error};
 use crate::commands::cluster::DISABLED;
-use crate::commands::table;
 use crate::execution::Core;
 use crate::execution::admission::{NO_REPLICAS, Refusal, Request};
 use crate::execution::consistency::accesses_data;
-use crate::execution::routing::{admit_slots, first_slot};
+use crate::execution::routing::{admit_slots, first_slot, requests_of};
 
 const IN_DOUBT: CommandError = CommandError::new(UNCERTAIN).because(Cause::Uncertain);
 
@@ -104,14 +106,20 @@ pub(in crate::execution) fn check_forwarded(request: &mut Request<'_>) -> Result
     Ok(())
 }
 
-/// A flush of all shards also drops the indexes, as on one server. The home shard proposes that.
+/// A flush of all shards also drops the indexes, as on one server. The home shard proposes that, or the
+/// owner of a whole database 0.
 fn prepare_flush(request: &mut Request<'_>, mode: Mode, effects: Effects) {
     let core = &request.engine.core;
+    let (db, is_selected) = (request.session.db, covers_selected(request.command));
     let drops_indexes = effects.contains(Effects::FLUSHES)
-        && matches!(mode, Mode::Whole(_))
+        && (db == 0 || !is_selected)
         && core.cluster.cluster_view().is_some_and(|view| {
             let (search, settings) = (&core.registries.search, view.topology.settings());
-            view.is_home() && !search.update_for_flush(settings).entries.is_empty()
+            let is_chosen = match mode {
+                Mode::Whole(_) => view.is_home(),
+                _ => is_selected && home(&core.keyspace.dbs[db]).is_some(),
+            };
+            is_chosen && !search.update_for_flush(settings).entries.is_empty()
         });
     forwarded(request.session).drops_indexes = drops_indexes;
 }
@@ -137,7 +145,27 @@ fn check_slots(
     let is_queued = is_queued(command, session);
     let watched = forwarded(session).watch.map(|watch| watch.slot);
     let cross_slot = || Err(redirection_error(Redirection::CrossSlot, &session.client));
+    let view = core.cluster.cluster_view().ok_or(DISABLED)?;
+    let requests = || requests_of(view, command, args, session);
+    let is_whole = |db| home(&core.keyspace.dbs[db]).is_some();
+    let covers_whole = covers_selected(command) && requests().all(|(db, ..)| is_whole(db));
+    if covers_selected(command) && !is_queued {
+        require_open(view, session.db)?;
+    }
     match placement {
+        _ if covers_whole && !is_queued && !matches!(mode, Mode::Whole(_)) => {
+            return home(&core.keyspace.dbs[session.db])
+                .map_or(Ok(()), |slot| require_owner(core, slot));
+        }
+        _ if covers_whole => return Ok(()),
+        // The entry node has yet to learn that the database is sharded again.
+        Placement::Everywhere(_)
+            if covers_selected(command) && !is_queued && mode == Mode::Serial =>
+        {
+            return Err(refusal_error(refusal::Refusal::DatabaseChanging(
+                session.db,
+            )));
+        }
         Placement::Everywhere(_) if accesses_data(command) && !matches!(mode, Mode::Whole(_)) => {
             return cross_slot();
         }
@@ -167,13 +195,10 @@ fn check_slots(
     if let Some(watched) =
         watched.filter(|_| effects.contains(Effects::WATCHES) || command.runs_transaction())
     {
-        let mut queued = session
-            .transaction
-            .iter()
-            .flat_map(|transaction| &transaction.queued);
-        let slot = first_slot(command, args).or_else(|| {
-            queued.find_map(|queued| first_slot(table::entry(queued.id), queued.request.args()))
-        });
+        let mut requests = requests_of(view, command, args, session);
+        let slot_of = |db, command, args| first_slot(&core.keyspace.dbs[db], command, args);
+        let slot = slot_of(session.db, command, args)
+            .or_else(|| requests.find_map(|(db, command, args)| slot_of(db, command, args)));
         match slot {
             Some(slot) if slot != watched => {
                 return Err(redirection_error(Redirection::CrossSlot, &session.client));

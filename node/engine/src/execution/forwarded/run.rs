@@ -1,14 +1,15 @@
 //! The progress of one forwarded batch, and its receipts.
 
 use almandine_catalog::Args;
-use almandine_cluster::slot::Slot;
 use almandine_forwarding::policy::Effects;
 use almandine_forwarding::receipts::{REPLIES_MAX, Section};
 use almandine_forwarding::state::Watch;
 use almandine_forwarding::wire::{Batch, End, Mode, Outcome, SessionKey};
+use almandine_storage::{Databases, Db};
 
 use super::transfer::{self, forwarded};
 use crate::clients::session::{ReplyMode, Session, TrackingMode};
+use crate::cluster::databases::slot_of;
 use crate::execution::{Core, Stop};
 
 /// A position in a batch.
@@ -112,7 +113,7 @@ impl Run {
     /// `bytes` is the length of the batch's output.
     pub(super) fn end_request(
         &mut self,
-        args: Args<'_>,
+        (args, dbs): (Args<'_>, &Databases),
         write_stamp: u64,
         stop: Option<Stop>,
         session: &mut Session,
@@ -131,7 +132,7 @@ impl Run {
             || before != (session.replies, session.tracking);
         if may_have_changed && self.mode == Mode::Serial {
             self.may_have_changed_session = true;
-            self.follow_transaction(args, session);
+            self.follow_transaction(args, &dbs[session.db], session);
         }
         if stop == Some(Stop::Blocked) {
             return;
@@ -148,7 +149,7 @@ impl Run {
     }
 
     /// Notes where transactions and watches end, because the same batch can start new ones.
-    fn follow_transaction(&self, args: Args<'_>, session: &mut Session) {
+    fn follow_transaction(&self, args: Args<'_>, db: &Db, session: &mut Session) {
         let is_watching = session.watched > 0;
         let has_transaction = session.transaction.is_some();
         let state = forwarded(session);
@@ -157,7 +158,7 @@ impl Run {
             Some(Watch {
                 sequence: self.sequence,
                 request: self.outcome.count,
-                slot: Slot::of(args.get(1)?),
+                slot: slot_of(db, args.get(1)?),
             })
         };
         state.watch = if is_watching {

@@ -21,6 +21,7 @@ use crate::commands::pubsub::published_kind;
 use crate::commands::table;
 use crate::execution::prefetch::likely_hash;
 use crate::journal::{History, Id, Origin};
+use crate::node::replication_id;
 use crate::process::moment::Moment;
 use crate::replication::Incompatibility;
 
@@ -123,10 +124,10 @@ impl Engine {
         );
         if outcome.is_err() {
             // A transaction may be half applied, so change the replication ID to rule out a partial resync.
-            self.core
-                .node
-                .journal
-                .reset_id(Id::new(self.core.keyspace.rng.bits()));
+            self.core.node.journal.reset_id(replication_id(
+                &self.core.params,
+                self.core.keyspace.rng.bits(),
+            ));
         }
         stream.forget_reads();
         self.replica_stream = stream;
@@ -331,10 +332,10 @@ impl Engine {
             self.core.set_dataset_complete(false);
         }
         self.core.phase = Phase::Serving;
-        self.core
-            .node
-            .journal
-            .switch_id(Id::new(self.core.keyspace.rng.bits()));
+        self.core.node.journal.switch_id(replication_id(
+            &self.core.params,
+            self.core.keyspace.rng.bits(),
+        ));
         self.reset_stream(0);
     }
 
@@ -380,7 +381,10 @@ impl Core {
     /// that later bytes cannot be mistaken for the undone ones at the same offsets.
     pub fn rewind_stream(&mut self, offset: u64) {
         let mut history = self.node.journal.history();
-        history.switch_id(Id::new(self.keyspace.rng.bits()), offset);
+        history.switch_id(
+            replication_id(&self.params, self.keyspace.rng.bits()),
+            offset,
+        );
         self.node.journal.restart(history, offset);
     }
 

@@ -158,6 +158,8 @@ impl Engine {
             let eviction_max = rules.eviction_max;
             self.execute_round(&mut round, batches, eviction_max);
             self.record_round(&mut round, batches);
+            let requests = batches.iter().map(|batch| batch.outcome.done).sum();
+            self.core.stats.requests.count(db, requests);
         }
         self.core.stats.rounds.elapsed += round.fork.elapsed;
         self.core.stats.rounds.busy += round.fork.busy;
@@ -271,6 +273,7 @@ impl Engine {
                         id,
                         args: batch.requests.args(i),
                         client: &batch.session.client,
+                        db: batch.session.db,
                         took,
                         request_bytes: batch.requests.size(i),
                         reply_bytes,

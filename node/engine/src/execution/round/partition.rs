@@ -164,7 +164,7 @@ impl Partition {
                 self.record_run(context.stats, run, since - started, output);
             }
         }
-        self.keyspace.dbs.clear_cached_hash(0);
+        self.keyspace.dbs.clear_cached_hash();
         let request_bytes: usize = queues().map(|queue| queue.bytes.len()).sum();
         self.prefetcher
             .record_batch(self.hashes.len(), request_bytes + output.replies.len());

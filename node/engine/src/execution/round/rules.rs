@@ -135,6 +135,7 @@ impl Rules<'_> {
     pub(super) fn admit(&self, session: &Session) -> Rounds {
         match self.restrictions.for_session(session).rounds() {
             _ if session.db != self.db => Rounds::Off,
+            _ if self.routing.is_some_and(|it| it.is_closed(self.db)) => Rounds::Off,
             Rounds::All if !self.are_replicas_close => Rounds::Reads,
             rounds => rounds,
         }

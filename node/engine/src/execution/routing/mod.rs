@@ -3,22 +3,26 @@
 //!
 //! A primary that owns slots but has no lease is fenced: it refuses requests for keys.
 
+mod slots;
 #[cfg(test)]
 mod tests;
 
 use almandine_catalog::channels::Kind;
-use almandine_catalog::{Args, Cause, Channels, CommandError, Flags, Traits, conditions, keys};
+use almandine_catalog::databases::DatabaseSpec;
+use almandine_catalog::{Args, Cause, CommandError, Flags, Traits, conditions};
 use almandine_cluster::frame::Publish;
 use almandine_cluster::slot::Slot;
 use almandine_cluster::view::{self, Down, Presence, Redirection};
 use almandine_protocol::Reply;
-use almandine_storage::{Databases, ValueRef};
 use tracing::warn;
 
+use self::slots::{Slots, is_shard_pubsub, presence, slot_of_first};
+pub(super) use self::slots::{first_slot, requests_of, uses_keys};
 use super::{Core, Engine};
 use crate::clients::pause::{PauseScope, Purpose};
-use crate::clients::session::{Session, Transaction};
+use crate::clients::session::Session;
 use crate::cluster::ClusterView;
+use crate::cluster::databases::{require_open, require_recorded, slot_of};
 use crate::cluster::errors::redirection_error;
 use crate::cluster::relay::is_gap_notice;
 use crate::commands::pubsub::is_relayed_elsewhere;
@@ -28,123 +32,6 @@ use crate::commands::{Command, table};
 const KEYS_PER_DEL: usize = 64;
 /// How long writes are paused while the primary of a replication group is undetermined.
 const WRITE_PAUSE_MS: i64 = 1000;
-
-/// Up to two distinct slots of a request, which is enough to detect CROSSSLOT.
-#[derive(Debug, Default)]
-struct Slots {
-    first: Option<Slot>,
-    /// Any slot that differs from `first`.
-    other: Option<Slot>,
-}
-
-impl Slots {
-    fn add_name(&mut self, name: &[u8]) {
-        self.add_slot(Slot::of(name));
-    }
-
-    fn add_cursor(&mut self, command: &Command, args: Args<'_>) {
-        if command.traits.contains(Traits::ROUTED_BY_CURSOR) {
-            self.add_name(args.at(1));
-        }
-    }
-
-    fn add_key(&mut self, dbs: &mut Databases, key: &[u8]) {
-        let slot = match self.first {
-            None => slot_of_first(dbs, key),
-            Some(_) => slot_by_hash(dbs, key, dbs[0].tables.hash(key)),
-        };
-        self.add_slot(slot);
-    }
-
-    fn add_slot(&mut self, slot: Slot) {
-        match self.first {
-            None => self.first = Some(slot),
-            Some(first) if first != slot => self.other = Some(slot),
-            Some(_) => {}
-        }
-    }
-}
-
-/// Whether the command takes shard channels.
-fn is_shard_pubsub(command: &Command) -> bool {
-    command.flags.contains(Flags::PUBSUB) && !command.keys.is_empty()
-}
-
-/// Visits the keys or shard channels of a request.
-fn for_each_routing_key<'a>(command: &Command, args: Args<'a>, mut visit: impl FnMut(&'a [u8])) {
-    if is_shard_pubsub(command) {
-        let end = match command.channels {
-            Channels::First => 2,
-            _ => args.len(),
-        };
-        (1..end).for_each(|at| visit(args.at(at)));
-        return;
-    }
-    // If the keys cannot be extracted, the handler rejects the request.
-    let _ = keys::for_each(command, args, |key| {
-        if let Some(key) = args.get(key.at) {
-            visit(key);
-        }
-    });
-}
-
-/// Returns the slot of a request's first key or shard channel.
-pub(super) fn first_slot(command: &Command, args: Args<'_>) -> Option<Slot> {
-    let mut slot = None;
-    for_each_routing_key(command, args, |name| {
-        slot.get_or_insert_with(|| Slot::of(name));
-    });
-    slot
-}
-
-/// Determines which keys of a request or a queued transaction exist locally.
-fn presence(
-    dbs: &mut Databases,
-    command: &Command,
-    args: Args<'_>,
-    queued: Option<&Transaction>,
-) -> Presence {
-    let (mut names, mut destinations) = (Vec::new(), Vec::new());
-    let mut add = |command: &Command, args| {
-        for_each_routing_key(command, args, |name| {
-            names.push(name);
-            // A rule would skip its bucket if the destination were on the other node.
-            if command.traits.contains(Traits::FOLLOWS_RULES)
-                && command.flags.contains(Flags::WRITE)
-                && let Some(ValueRef::TimeSeries(series)) = dbs[0].view(name)
-            {
-                destinations.extend(series.rules().iter().map(|rule| rule.destination.to_vec()));
-            }
-        });
-    };
-    match queued {
-        None => add(command, args),
-        Some(transaction) => {
-            for queued in &transaction.queued {
-                add(table::entry(queued.id), queued.request.args());
-            }
-            names.extend(conditions::keys(args).map(|(_, key)| key));
-        }
-    }
-    names.extend(destinations.iter().map(Vec::as_slice));
-    let present: Vec<bool> = names.iter().map(|name| dbs[0].contains(name)).collect();
-    Presence::of(names.into_iter().zip(present))
-}
-
-/// Returns the slot of a request's first key and caches its hash. `key` must not move until the request has run.
-#[inline]
-fn slot_of_first(dbs: &mut Databases, key: &[u8]) -> Slot {
-    let hash = dbs[0].tables.hash(key);
-    dbs.cache_hash(0, key, hash);
-    slot_by_hash(dbs, key, hash)
-}
-
-#[inline]
-fn slot_by_hash(dbs: &Databases, key: &[u8], hash: u64) -> Slot {
-    let slot = dbs[0].tables.slot_of_hash(hash);
-    let slot = slot.and_then(|slot| Slot::try_from(slot).ok());
-    slot.unwrap_or_else(|| Slot::of(key))
-}
 
 impl Engine {
     /// Applies a new cluster view: redirects the blocked clients of lost slots and closes their shard channels.
@@ -197,14 +84,14 @@ impl Core {
 
     /// Deletes the keys of a slot, and journals the deletions.
     pub fn delete_slot_keys(&mut self, slot: Slot) {
-        loop {
-            let keys = self.keyspace.dbs[0]
+        for db in 0..self.keyspace.dbs.count() {
+            while let keys = self.keyspace.dbs[db]
                 .tables
-                .keys_in_slot(slot.into(), KEYS_PER_DEL);
-            if keys.is_empty() {
-                return;
+                .keys_in_slot(slot.into(), KEYS_PER_DEL)
+                && !keys.is_empty()
+            {
+                self.run_own(db, "DEL", &keys);
             }
-            self.run_own(0, "DEL", &keys);
         }
     }
 }
@@ -223,10 +110,12 @@ pub(super) fn admit_slots(
     if command.has_one_key()
         && !session.is_asking
         && !core.role.is_fenced()
+        && session.transaction.is_none()
+        && !cluster_view.routing.is_closed(session.db)
         && let Some(key) = args.get(1)
         && cluster_view
             .routing
-            .serves(slot_of_first(&mut core.keyspace.dbs, key))
+            .serves(slot_of_first(&mut core.keyspace.dbs, session.db, key))
     {
         return Ok(());
     }
@@ -245,37 +134,36 @@ fn route(
     if is_asking {
         consume_asking(command, session);
     }
-    let transaction = session.transaction.as_ref();
-    let queued = transaction.filter(|_| command.runs_transaction());
-    if command.keys.is_empty() && queued.is_none() {
-        return Ok(());
-    }
     let Some(cluster_view) = &core.cluster.cluster_mode_view else {
         return Ok(());
     };
-    let (mut slots, mut flags) = (
-        Slots::default(),
-        core.scripting.request_flags(command, args),
-    );
-    let mut is_channel = is_shard_pubsub(command);
-    match queued {
-        None if is_channel => for_each_routing_key(command, args, |name| slots.add_name(name)),
-        None => {
-            slots.add_cursor(command, args);
-            let dbs = &mut core.keyspace.dbs;
-            for_each_routing_key(command, args, |name| slots.add_key(dbs, name));
+    let dbs = &core.keyspace.dbs;
+    let is_exec = session.transaction.is_some() && command.runs_transaction();
+    if command.databases == DatabaseSpec::Selects
+        && let Some(db) = args.integer(1).ok().and_then(|it| usize::try_from(it).ok())
+        && db < dbs.count()
+    {
+        require_recorded(cluster_view, db)?;
+    }
+    if command.keys.is_empty() && !is_exec {
+        return Ok(());
+    }
+    let (mut slots, mut is_channel) = (Slots::default(), false);
+    let mut flags = core.scripting.request_flags(command, args);
+    // The arguments of a conditional EXEC name keys too.
+    for (_, key) in conditions::keys(args).take_while(|_| is_exec) {
+        require_open(cluster_view, session.db)?;
+        slots.add(slot_of(&dbs[session.db], key));
+    }
+    for (db, command, args) in requests_of(cluster_view, command, args, session) {
+        if is_exec {
+            flags |= core.scripting.request_flags(command, args);
         }
-        Some(transaction) => {
-            // The arguments of a conditional EXEC name keys too.
-            conditions::keys(args).for_each(|(_, key)| slots.add_name(key));
-            for queued in &transaction.queued {
-                let command = table::entry(queued.id);
-                flags |= core.scripting.request_flags(command, queued.request.args());
-                is_channel |= is_shard_pubsub(command);
-                slots.add_cursor(command, queued.request.args());
-                for_each_routing_key(command, queued.request.args(), |name| slots.add_name(name));
-            }
+        if cluster_view.routing.is_closed(db) && uses_keys(command) {
+            require_open(cluster_view, db)?;
         }
+        is_channel |= is_shard_pubsub(command);
+        slots.add_request(&dbs[db], command, args);
     }
     let call = view::Call {
         is_write: flags.contains(Flags::WRITE),
@@ -289,7 +177,9 @@ fn route(
     let slots = slots.first.into_iter().chain(slots.other);
     cluster_view
         .routing
-        .route(slots, call, || presence(dbs, command, args, queued))
+        .route(slots, call, || {
+            presence(dbs, cluster_view, command, args, session)
+        })
         .map_err(|redirection| redirection_error(redirection, &session.client))?;
     let is_allowed_read = !call.is_write && core.params.cluster_allow_reads_when_down;
     match core.role.is_fenced() && has_slots && !is_allowed_read {
@@ -344,7 +234,7 @@ fn report_kept_keys(core: &Core, before: &ClusterView) {
     // The copies that a migration leaves behind are hidden, and not counted.
     let keys: usize = (lost.iter())
         .filter(|&slot| view.routing.owner(slot).is_some())
-        .map(|slot| core.keyspace.dbs[0].tables.count_in_slot(slot.into()))
+        .map(|slot| core.keyspace.dbs.count_in_slot(slot.into()))
         .sum();
     if keys == 0 || !view.topology.is_primary(view.myself) {
         return;
@@ -372,10 +262,12 @@ fn release_observers(core: &mut Core, before: &ClusterView) {
             leaving.insert(slot);
         }
     }
-    if !leaving.is_empty() {
+    let [old, new] = [before, &view].map(|it| it.topology.databases().homes());
+    if !leaving.is_empty() || old != new {
         core.invalidate_client_caches();
-        let watches = &mut core.registries.watches;
-        watches.invalidate_keys(|key| leaving.contains(Slot::of(key)));
+        let is_leaving =
+            |db, key: &[u8]| old.get(db) != new.get(db) || leaving.contains(new.slot(db, key));
+        core.registries.watches.invalidate_keys(is_leaving);
     }
 }
 
@@ -402,7 +294,8 @@ fn redirect_blocked(core: &mut Core) {
             some_present: true,
             ..Presence::default()
         };
-        if let Err(redirection) = cluster_view.routing.route([Slot::of(key)], call, present) {
+        let slot = slot_of(&core.keyspace.dbs[waiter.session.db], key);
+        if let Err(redirection) = cluster_view.routing.route([slot], call, present) {
             let error = redirection_error(redirection, &waiter.session.client);
             let mut out = Vec::new();
             Reply::new(&mut out, waiter.session.version).error(error.text_bytes());

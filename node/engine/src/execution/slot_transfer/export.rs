@@ -1,17 +1,19 @@
 //! The source of a slot migration.
 
 use almandine_catalog::{Args, BeginSearch, Traits, keys};
-use almandine_cluster::slot::{Slot, SlotSet};
+use almandine_cluster::planted::Bug;
+use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::Attempt;
 use almandine_datatypes::changes::Links;
 use almandine_protocol::{Batch, Limits, Parser, write_request};
-use almandine_storage::{Db, KeyUse, SlotExport};
+use almandine_storage::{Databases, DatasetExport, KeyUse};
 
 use super::SlotTransfers;
 use super::{TransferError, TransferStep};
+use crate::cluster::databases::slot_of;
 use crate::commands::table;
 use crate::execution::eviction::overshoot;
-use crate::execution::slot_transfer::{may_transfer, slots_of};
+use crate::execution::slot_transfer::{flushes_in, may_transfer, slots_of};
 use crate::execution::snapshot::has_postponed_clients;
 use crate::execution::{Core, Requests};
 use crate::process::buffers::{Account, MemoryCharge};
@@ -56,12 +58,14 @@ pub(super) struct Export {
     pub(super) attempt: Attempt,
     pub(super) slots: SlotSet,
     pub(super) stage: ExportStage,
-    pub(super) keys: SlotExport,
+    pub(super) keys: DatasetExport,
+    /// The database that the journal has selected.
+    db: usize,
     /// Writes that the target has yet to receive.
     backlog: Vec<u8>,
     /// Exempts the unsent writes from `maxmemory`.
     charge: MemoryCharge,
-    /// The database's count of flushes ([`Db::flushes`]) when the attempt started.
+    /// The count of flushes when the attempt started.
     flushes: u64,
     has_missed_writes: bool,
     /// The version of the function libraries that the target has received.
@@ -82,7 +86,7 @@ impl Export {
     /// Adds the relevant ones of the journalled `writes` to the backlog. Returns `None` if they cannot be decoded.
     ///
     /// MULTI and EXEC are dropped: no client sees the target's keys before it has them all.
-    fn forward(&mut self, db: &Db, links: &Links, mut writes: &[u8]) -> Option<()> {
+    fn forward(&mut self, dbs: &Databases, links: &Links, mut writes: &[u8]) -> Option<()> {
         let mut batch = Batch::default();
         while !writes.is_empty() {
             batch.clear();
@@ -96,9 +100,7 @@ impl Export {
             batch.requests.first()?;
             for i in 0..requests.len() {
                 let encoded = writes.split_off(..requests.size(i))?;
-                if self.record(db, links, requests.args(i), encoded)? {
-                    self.backlog.extend_from_slice(encoded);
-                }
+                self.record(dbs, links, requests.args(i), encoded)?;
             }
         }
         self.charge
@@ -122,23 +124,35 @@ impl Export {
         }
     }
 
-    /// Returns whether the target needs this write.
-    fn record(&mut self, db: &Db, links: &Links, args: Args<'_>, encoded: &[u8]) -> Option<bool> {
+    fn record(
+        &mut self,
+        dbs: &Databases,
+        links: &Links,
+        args: Args<'_>,
+        encoded: &[u8],
+    ) -> Option<()> {
+        if args.is(0, "select") {
+            self.db = usize::try_from(args.integer(1).ok()?)
+                .ok()
+                .filter(|&db| db < dbs.count())?;
+            return Some(());
+        }
         let command = table::entry(table::index().resolve_with_original_names(args).ok()?);
         let mut names = Vec::new();
         keys::for_each(command, args, |key| names.extend(args.get(key.at))).ok()?;
         let Some(slot) = names
             .first()
-            .map(|name| Slot::of(name))
+            .map(|name| slot_of(&dbs[self.db], name))
             .filter(|&slot| self.slots.contains(slot))
         else {
-            return Some(false);
+            return Some(());
         };
         if command.traits.contains(Traits::FOLLOWS_RULES) {
             // The target can run a rule only if it has both series.
             names.sort_unstable();
             names.dedup();
-            let linked = Vec::from_iter(names.iter().filter_map(|name| links.get(*name)).flatten());
+            let links_of = |name: &&[u8]| links.get(&(self.db, name.to_vec()));
+            let linked = Vec::from_iter(names.iter().filter_map(links_of).flatten());
             names.extend(linked.into_iter().map(Vec::as_slice));
         }
         let key_use = if command
@@ -151,10 +165,10 @@ impl Export {
         } else {
             KeyUse::Named
         };
-        Some(
-            self.keys
-                .record_write(db, slot.into(), &names, key_use, encoded),
-        )
+        let (place, out) = ((self.db, slot.into()), &mut self.backlog);
+        self.keys
+            .record_write(dbs, place, (&names, key_use), encoded, out);
+        Some(())
     }
 }
 
@@ -176,21 +190,28 @@ impl SlotTransfers {
         if !may_transfer(core) || (stage == ExportStage::Paused && has_pending_writes) {
             return Ok(None);
         }
-        let db = &mut core.keyspace.dbs[0];
+        let dbs = &mut core.keyspace.dbs;
+        let flushes = flushes_in(dbs, &slots);
         let export = self.export.get_or_insert_with(|| {
             core.node.journal.enable();
             core.writer
                 .start_batch(&core.node.journal, &mut core.keyspace.changes);
             core.writer.start_recording();
             core.keyspace.changes.links = Some(Links::new());
+            let mut keys = DatasetExport::new(dbs, &Vec::from_iter(slots.iter().map(u16::from)));
+            if Bug::ForgottenDatabase.is_planted() {
+                keys.skip(1);
+            }
+            let writes = core.keyspace.changes.writes.as_ref();
             Export {
                 attempt,
-                keys: SlotExport::new(slots.iter().map(u16::from)),
+                keys,
+                db: writes.and_then(|it| it.db()).unwrap_or(0),
                 slots,
                 stage,
                 backlog: Vec::new(),
                 charge: MemoryCharge::new(Account::Replication, 0),
-                flushes: db.flushes(),
+                flushes,
                 has_missed_writes: false,
                 sent_libraries: None,
                 sent_scripts: ScriptCursor::default(),
@@ -198,7 +219,7 @@ impl SlotTransfers {
         });
         if export.attempt != attempt {
             return Ok(None);
-        } else if export.flushes != db.flushes() {
+        } else if export.flushes != flushes {
             return Err(TransferError::temporary("Data was flushed on the source"));
         } else if export.has_missed_writes {
             return Err(TransferError::temporary("a write could not be forwarded"));
@@ -209,7 +230,7 @@ impl SlotTransfers {
             // The budget for keys grows with the volume of changes, so that heavy writing cannot starve the copy.
             let budget = (bytes.len() / 2).clamp(STEP_BYTES, BACKLOG_MAX / 2);
             bytes.reserve(budget + budget / 4);
-            let advanced = export.keys.advance(db, budget, &mut bytes);
+            let advanced = export.keys.advance(dbs, budget, &mut bytes);
             export.has_missed_writes = advanced.is_err();
             advanced
                 .map_err(|error| TransferError::Permanent(format!("on the source, {error}")))?;
@@ -261,7 +282,7 @@ impl SlotTransfers {
             let changes = &mut core.keyspace.changes;
             let links = changes.links.get_or_insert_default();
             export.has_missed_writes |= export
-                .forward(&core.keyspace.dbs[0], links, &core.writer.take_recorded())
+                .forward(&core.keyspace.dbs, links, &core.writer.take_recorded())
                 .is_none();
             // The writes of an open transaction are still to come.
             if changes

@@ -8,8 +8,10 @@ use almandine_cluster::slot::Slot;
 use super::ExportStage;
 use super::SlotTransfers;
 use crate::clients::session::Session;
-use crate::commands::{Command, table};
+use crate::cluster::databases::{home, slot_of};
+use crate::commands::Command;
 use crate::execution::Core;
+use crate::execution::routing::{requests_of, uses_keys};
 
 impl SlotTransfers {
     /// Whether a request must wait. EXEC waits if any queued command would, or if the owner of a key in its conditions
@@ -22,24 +24,17 @@ impl SlotTransfers {
         args: Args<'_>,
         session: &Session,
     ) -> bool {
-        let waits = |command, args| {
-            self.awaits_slot_owner(core, command, args) || self.is_throttled(core, command, args)
+        let Some(view) = core.cluster.cluster_mode_view() else {
+            return false;
         };
-        match session
-            .transaction
-            .as_ref()
-            .filter(|_| command.runs_transaction())
-        {
-            None => waits(command, args),
-            Some(transaction) => {
-                transaction
-                    .queued
-                    .iter()
-                    .any(|queued| waits(table::entry(queued.id), queued.request.args()))
-                    || conditions::keys(args)
-                        .any(|(_, key)| self.is_owner_undecided(core, Slot::of(key), true))
-            }
-        }
+        let is_exec = session.transaction.is_some() && command.runs_transaction();
+        let mut conditions = conditions::keys(args).take_while(|_| is_exec);
+        requests_of(view, command, args, session).any(|(db, command, args)| {
+            self.awaits_slot_owner(core, command, args, db)
+                || self.is_throttled(core, command, args, db)
+        }) || conditions.any(|(_, key)| {
+            self.is_owner_undecided(core, slot_of(&core.keyspace.dbs[session.db], key), true)
+        })
     }
 
     /// Whether a request that would be redirected should wait instead, because this node is about to own its slot. The
@@ -51,10 +46,11 @@ impl SlotTransfers {
         error: &CommandError,
         command: &Command,
         args: Args<'_>,
+        session: &Session,
     ) -> bool {
         self.is_running
             && matches!(error.cause(), Some(Cause::Moved(_)))
-            && self.awaits_slot_owner(core, command, args)
+            && self.awaits_slot_owner(core, command, args, session.db)
     }
 
     /// Whether a command must not run before the Raft log determines which shard owns its slot.
@@ -64,8 +60,12 @@ impl SlotTransfers {
         core: &Core,
         command: &Command,
         args: Args<'_>,
+        db: usize,
     ) -> bool {
-        let writes = may_write(command);
+        let (writes, db) = (may_write(command), &core.keyspace.dbs[db]);
+        if let Some(home) = home(db).filter(|_| uses_keys(command)) {
+            return self.is_owner_undecided(core, home, writes);
+        }
         any_key(command, args, |key| {
             self.is_owner_undecided(core, Slot::of(key), writes)
         })
@@ -103,17 +103,18 @@ impl SlotTransfers {
 
     /// Whether a write must wait because too many changes are unsent, or because it would modify a large value that is
     /// partly sent.
-    fn is_throttled(&self, core: &Core, command: &Command, args: Args<'_>) -> bool {
+    fn is_throttled(&self, core: &Core, command: &Command, args: Args<'_>, db: usize) -> bool {
         let Some(export) = self.export.as_ref().filter(|_| may_write(command)) else {
             return false;
         };
         let is_forwarded =
-            |slot: Slot| export.slots.contains(slot) && export.keys.has_reached(slot.into());
+            |slot: Slot| export.slots.contains(slot) && export.keys.has_reached(db, slot.into());
+        let dbs = &core.keyspace.dbs;
         any_key(command, args, |key| {
-            export.keys.should_delay(&core.keyspace.dbs[0], key)
-                || (export.is_backlog_full() && is_forwarded(Slot::of(key)))
+            export.keys.should_delay(dbs, db, key)
+                || (export.is_backlog_full() && is_forwarded(slot_of(&dbs[db], key)))
         })
-        .unwrap_or_else(|| export.is_backlog_full())
+        .unwrap_or_else(|| export.is_backlog_full() && home(&dbs[db]).is_none_or(is_forwarded))
     }
 }
 

@@ -17,8 +17,8 @@ use crate::execution::eviction::{EvictionProgress, excess_with};
 use crate::execution::own_writes::Writer;
 use crate::execution::prefetch::likely_hash;
 use crate::execution::replay::ReplayError;
-use crate::execution::slot_transfer::slots_of;
 use crate::execution::slot_transfer::trim::trim_unowned;
+use crate::execution::slot_transfer::{flushes_in, slots_of};
 use crate::execution::{Core, Engine, Requests};
 use crate::journal::{Origin, ReplyStatus, WriteBarrier};
 use crate::node::effects::{Effect, PersistenceRequest};
@@ -57,8 +57,10 @@ pub(super) struct Import {
     reads: Reads,
     /// The code of the source's function libraries.
     libraries: Vec<Vec<u8>>,
-    /// The database's count of flushes when the attempt started.
+    /// The count of flushes when the attempt started.
     flushes: u64,
+    /// The database that the source has selected.
+    db: usize,
     /// Whether [`Checkpoint::Final`] was confirmed, so that this node may become the owner at any moment.
     pub(super) is_fully_confirmed: bool,
 }
@@ -76,6 +78,8 @@ impl SlotTransfers {
         }
         let mut import = self.imports.remove(&attempt).unwrap_or_else(|| Import {
             leftovers: Trim::new(&slots),
+            flushes: flushes_in(&core.keyspace.dbs, &slots),
+            db: 0,
             slots,
             written: WriteBarrier {
                 offset: 0,
@@ -85,7 +89,6 @@ impl SlotTransfers {
             bytes: 0,
             reads: Reads::default(),
             libraries: Vec::new(),
-            flushes: core.keyspace.dbs[0].flushes(),
             is_fully_confirmed: false,
         });
         trim_unowned(core, &mut import.leftovers);
@@ -101,7 +104,7 @@ impl SlotTransfers {
             .imports
             .get_mut(&attempt)
             .ok_or_else(TransferError::ended)?;
-        if import.flushes != core.keyspace.dbs[0].flushes() {
+        if import.flushes != flushes_in(&core.keyspace.dbs, &import.slots) {
             return Err(TransferError::temporary("Data was flushed on the target"));
         }
         match core.node.write_error() {
@@ -193,7 +196,11 @@ impl Engine {
         now: Moment,
         requests: Requests<'_>,
     ) -> TransferStep<()> {
-        let imported = self.slot_transfers.import(&mut self.core, attempt)?.bytes;
+        let &mut Import {
+            bytes: imported,
+            db,
+            ..
+        } = self.slot_transfers.import(&mut self.core, attempt)?;
         if !Writer::Migration.may_write(&self.core)
             || are_replicas_or_aof_lagging(&self.core)
             || !self.evict_for_import(requests.buffer.len(), imported)?
@@ -201,6 +208,7 @@ impl Engine {
             return Ok(None);
         }
         let mut session = Session::internal();
+        session.db = db;
         if self.core.has_tier() {
             let import = self.slot_transfers.import(&mut self.core, attempt)?;
             session.cold_reads = std::mem::take(&mut import.reads);
@@ -214,15 +222,12 @@ impl Engine {
         self.core.record_expired();
         let mut writes = self.core.keyspace.changes.writes.take();
         self.core.start_replay(Origin::Migration);
-        self.prefetcher.start(
-            &self.core.keyspace.dbs[0],
-            0..requests.len(),
-            likely_hash(requests),
-        );
+        let (keys, hash) = (&self.core.keyspace.dbs[db], || likely_hash(requests));
+        self.prefetcher.start(keys, 0..requests.len(), hash());
         let (mut reply, mut unread) = (Vec::new(), requests.buffer);
         let outcome = (0..requests.len()).try_for_each(|i| {
-            self.prefetcher
-                .advance(&self.core.keyspace.dbs[0], i, likely_hash(requests));
+            let keys = &self.core.keyspace.dbs[session.db];
+            self.prefetcher.advance(keys, i, hash());
             let (args, encoded) = (
                 requests.args(i),
                 unread.split_off(..requests.size(i)).unwrap_or_default(),
@@ -242,12 +247,12 @@ impl Engine {
             } else {
                 self.compounds()
                     .replay(args, &mut session, &mut reply)
-                    .map(|()| true)?
+                    .map(|()| !args.is(0, "select"))?
             };
             writes
                 .iter_mut()
                 .filter(|_| has_changed)
-                .for_each(|writes| writes.append_raw(encoded));
+                .for_each(|writes| writes.append_imported(session.db, encoded));
             Ok(())
         });
         self.core.keyspace.changes.writes = writes;
@@ -257,7 +262,7 @@ impl Engine {
         })?;
         let offset = replicate_now(&mut self.core);
         let import = self.slot_transfers.import(&mut self.core, attempt)?;
-        import.written.offset = offset;
+        (import.written.offset, import.db) = (offset, session.db);
         import.bytes += requests.buffer.len() as u64;
         Ok(Some(()))
     }

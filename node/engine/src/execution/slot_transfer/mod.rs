@@ -23,7 +23,8 @@ use std::collections::BTreeMap;
 
 use almandine_cluster::id::{ClusterId, MigrationId, ShardId};
 use almandine_cluster::slot::{Slot, SlotSet};
-use almandine_cluster::topology::{Attempt, MigrationPhase};
+use almandine_cluster::topology::{Attempt, DatabaseLayout, MigrationPhase};
+use almandine_storage::Databases;
 
 use self::export::Export;
 pub use self::export::{Chunk, ExportStage};
@@ -66,6 +67,8 @@ pub struct SlotTransfers {
     /// The slots of an attempt that this node ran before it restarted. They may already belong to the target.
     in_doubt: SlotSet,
     hidden: SlotSet,
+    /// The databases for which `hidden` was applied.
+    databases: DatabaseLayout,
     strays: Strays,
     trim: Trim,
     /// The cluster and the shard for which `trim` was scheduled.
@@ -95,13 +98,7 @@ impl SlotTransfers {
     /// Returns the migration that this node is sending, and how many of its slots are sent.
     pub(super) fn export_progress(&self) -> Option<(MigrationId, usize)> {
         let export = self.export.as_ref()?;
-        Some((
-            export.attempt.id,
-            export
-                .slots
-                .len()
-                .saturating_sub(export.keys.remaining_slots()),
-        ))
+        Some((export.attempt.id, export.keys.progress(export.slots.len())))
     }
 }
 
@@ -138,16 +135,18 @@ impl SlotTransfers {
                 self.in_doubt.union_with(&migration.slots);
             }
         }
-        if self.hidden != hidden {
+        let databases = &view.topology.databases().layout;
+        if (&self.hidden, &self.databases) != (&hidden, databases) {
+            self.databases.clone_from(databases);
             let has_lost_keys = hidden
                 .iter()
-                .any(|slot| core.keyspace.dbs[0].tables.count_in_slot(slot.into()) > 0);
+                .any(|slot| core.keyspace.dbs.count_in_slot(slot.into()) > 0);
             if has_lost_keys {
                 // Writes on the new owner would never invalidate what clients have cached from this node.
                 core.invalidate_client_caches();
             }
-            core.keyspace.dbs[0]
-                .tables
+            core.keyspace
+                .dbs
                 .set_hidden(&|slot| Slot::try_from(slot).is_ok_and(|slot| hidden.contains(slot)));
             self.hidden = hidden;
         }
@@ -162,6 +161,10 @@ fn slots_of(core: &Core, attempt: Attempt) -> Result<SlotSet, TransferError> {
         .cluster_mode_view()
         .and_then(|view| view.topology.migrations().running(attempt));
     Ok(migration.ok_or_else(TransferError::ended)?.slots.clone())
+}
+
+fn flushes_in(dbs: &Databases, slots: &SlotSet) -> u64 {
+    dbs.flushes_in(|slot| Slot::try_from(slot).is_ok_and(|slot| slots.contains(slot)))
 }
 
 /// Whether the keyspace is a primary's, and no script is halfway through changing it.

@@ -5,7 +5,7 @@
 use almandine_cluster::id::{MigrationId, ShardId};
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::{MigrationPhase, Migrations, SiteCause};
-use almandine_storage::SlotExport;
+use almandine_storage::DatasetExport;
 
 use super::SlotTransfers;
 use super::{Chunk, TransferError, TransferStep};
@@ -26,8 +26,8 @@ pub(super) struct Strays {
 
 #[derive(Debug)]
 struct StrayExport {
-    keys: SlotExport,
-    /// The database's count of flushes when the export started.
+    keys: DatasetExport,
+    /// The count of flushes when the export started.
     flushes: u64,
     /// Whether it includes all visible keys, because this node is a spare.
     empties_spare: bool,
@@ -73,9 +73,9 @@ impl SlotTransfers {
         let mut new = hidden.clone();
         new.subtract(&self.hidden);
         let is_loaded = core.is_serving();
-        let new = new.iter().filter(|&slot| {
-            !is_loaded || core.keyspace.dbs[0].tables.count_in_slot(slot.into()) > 0
-        });
+        let new = new
+            .iter()
+            .filter(|&slot| !is_loaded || core.keyspace.dbs.count_in_slot(slot.into()) > 0);
         let new: SlotSet = new.collect();
         let mut slots = incoming(migrations, shard, new.clone(), &[]);
         // A restart may have come between a standby's promotion and the quarantine.
@@ -163,33 +163,34 @@ impl SlotTransfers {
         }) {
             return Err(TransferError::temporary("this node is a replica"));
         }
-        let empties_spare = view.is_some_and(|view| view.must_be_empty())
-            && core.keyspace.dbs[0].tables.visible_len() > 0;
+        let empties_spare =
+            view.is_some_and(|view| view.must_be_empty()) && core.keyspace.dbs.visible_len() > 0;
         if (empties_spare || !self.strays.slots.is_empty()) && !may_transfer(core) {
             return Ok(None);
         }
-        let (db, strays) = (&mut core.keyspace.dbs[0], &mut self.strays);
+        let (dbs, strays) = (&mut core.keyspace.dbs, &mut self.strays);
         if is_first {
             let mut slots = strays.slots.clone();
             if empties_spare {
                 slots.extend(
                     SlotSet::full()
                         .iter()
-                        .filter(|&slot| db.tables.count_in_slot(slot.into()) > 0),
+                        .filter(|&slot| dbs.count_in_slot(slot.into()) > 0),
                 );
             }
             strays.export = Some(StrayExport {
-                keys: SlotExport::new(slots.iter().map(u16::from)),
-                flushes: db.flushes(),
+                keys: DatasetExport::new(dbs, &Vec::from_iter(slots.iter().map(u16::from))),
+                flushes: dbs.generation(),
                 empties_spare,
             });
         }
         let export = strays.export.as_mut();
-        let Some(StrayExport { keys, .. }) = export.filter(|it| it.flushes == db.flushes()) else {
+        let Some(StrayExport { keys, .. }) = export.filter(|it| it.flushes == dbs.generation())
+        else {
             return Err(TransferError::temporary("the keys have changed"));
         };
         let mut bytes = Vec::new();
-        if let Err(error) = keys.advance(db, STEP_BYTES, &mut bytes) {
+        if let Err(error) = keys.advance(dbs, STEP_BYTES, &mut bytes) {
             strays.export = None;
             return Err(TransferError::Permanent(error.to_string()));
         }

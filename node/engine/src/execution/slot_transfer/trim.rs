@@ -4,7 +4,6 @@
 //! The deletions are journalled as UNLINK, which any replica or AOF reader understands. Clients are not notified,
 //! because the keys still exist on their owner.
 
-use almandine_cluster::history::Id;
 use almandine_cluster::site::TRIM_TAG;
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_storage::Removed;
@@ -13,6 +12,7 @@ use super::SlotTransfers;
 use crate::cluster::ClusterView;
 use crate::execution::Core;
 use crate::execution::own_writes::Writer;
+use crate::node::replication_id;
 use crate::process::scheduler::{Priority, Work};
 
 /// Keys per UNLINK.
@@ -22,8 +22,9 @@ const BATCH_KEYS: usize = 128;
 #[derive(Debug, Default)]
 pub(super) struct Trim {
     slots: Vec<Slot>,
-    /// The scan position in the last of `slots`. It is reset when the database's count of flushes differs from
-    /// `flushes`.
+    /// The database and the scan position in the last of `slots`. The position is reset when that database's count of
+    /// flushes differs from `flushes`.
+    db: usize,
     cursor: u64,
     flushes: u64,
 }
@@ -101,7 +102,7 @@ impl SlotTransfers {
         {
             core.node
                 .journal
-                .reset_id(Id::new(core.keyspace.rng.bits()));
+                .reset_id(replication_id(&core.params, core.keyspace.rng.bits()));
         }
     }
 }
@@ -123,24 +124,24 @@ fn trim_slice(core: &mut Core, trim: &mut Trim) {
     let slice = core.start_slice(Work::Trim, Priority::Normal);
     // Removing one document from an index can take as long as a batch of plain keys.
     let batch = if core.has_indexes() { 1 } else { BATCH_KEYS };
-    let db = &core.keyspace.dbs[0];
-    if std::mem::replace(&mut trim.flushes, db.flushes()) != db.flushes() {
-        trim.cursor = 0;
-    }
     let is_paired = core
         .cluster
         .cluster_view()
         .is_some_and(|view| view.topology.site().is_some());
     let (mut removed, mut count) = (Removed::default(), 0);
+    let dbs = &core.keyspace.dbs;
+    let used = Vec::from_iter((0..dbs.count()).filter(|&db| !dbs[db].is_empty()));
     while let Some(&slot) = trim.slots.last() {
-        let keys = core.keyspace.dbs[0].remove_from_slot(
-            slot.into(),
-            &mut trim.cursor,
-            batch,
-            &mut removed,
-        );
-        trim.slots.pop_if(|_| trim.cursor == 0);
-        core.keyspace.changes.unlinked(&keys);
+        let db = &mut core.keyspace.dbs[trim.db];
+        if std::mem::replace(&mut trim.flushes, db.flushes()) != db.flushes() {
+            trim.cursor = 0;
+        }
+        let keys = db.remove_from_slot(slot.into(), &mut trim.cursor, batch, &mut removed);
+        core.keyspace.changes.unlinked(trim.db, &keys);
+        if trim.cursor == 0 {
+            trim.db = used.iter().copied().find(|&db| db > trim.db).unwrap_or(0);
+            trim.slots.pop_if(|_| trim.db == 0);
+        }
         if is_paired && !keys.is_empty() {
             core.keyspace
                 .changes

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use almandine_catalog::REDIS_VERSION;
 use almandine_catalog::params::Params;
+use almandine_cluster::topology::Homes;
 use almandine_protocol::write_request;
 use almandine_storage::aof::{BaseFormat, RequestEncoder};
 use almandine_storage::rdb::{Family, RdbBuilder, RdbKeyEncoder, SaveUsage};
@@ -171,6 +172,11 @@ impl Engine {
         }
         let is_base = matches!(purpose, Purpose::Base(_));
         file.aux("aof-base", if is_base { "1" } else { "0" });
+        let view = self.core.cluster.cluster_view();
+        let layout = view.map(|it| &it.topology.databases().layout);
+        if let Some(layout) = layout.filter(|it| **it != Default::default()) {
+            file.aux(Homes::AUX_NAME, &layout.homes.to_string());
+        }
         if has_keys {
             file.search_indexes(&self.core.registries.search.encode());
             self.core

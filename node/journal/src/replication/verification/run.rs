@@ -3,7 +3,7 @@
 //! The primary scans its keys and sends their digests, and those of large values in parts. Then the summaries are
 //! compared. If anything differs, the replica may also have keys that the primary lacks, so it scans for those.
 
-use almandine_cluster::slot::{Slot, SlotSet};
+use almandine_cluster::slot::SlotSet;
 use almandine_storage::digest::{self, Complete, Position};
 
 use super::answer::VALUE_COST_MAX;
@@ -51,9 +51,9 @@ impl Findings {
         }
     }
 
-    fn add(&mut self, db: u64, key: &[u8], kind: &'static str) {
+    fn add(&mut self, dataset: &Dataset<'_>, db: u64, key: &[u8], kind: &'static str) {
         self.differing_keys += 1;
-        self.slots.insert(Slot::of(key));
+        self.slots.insert(dataset.slot(db, key));
         if self.samples.len() < SAMPLES_MAX {
             let key = key[..key.len().min(SAMPLE_BYTES_MAX)].to_vec();
             self.samples.push(Difference { db, key, kind });
@@ -131,13 +131,13 @@ impl Run {
             (Probe::Part { .. }, Answer::Nothing) => {}
             (Probe::Part { db_id, key, at }, Answer::Part { db, part }) => {
                 match dataset.find(db, &key) {
-                    None => self.findings.add(db, &key, "missing"),
+                    None => self.findings.add(dataset, db, &key, "missing"),
                     Some(entry)
                         if !values.thawed(entry).is_some_and(|entry| {
                             digest::has_part(entry, &at, STEP_COST, &part)
                         }) =>
                     {
-                        self.findings.add(db, &key, "changed");
+                        self.findings.add(dataset, db, &key, "changed");
                     }
                     Some(_) => {
                         let next = part.next.map(|at| Probe::Part { db_id, key, at });
@@ -149,7 +149,7 @@ impl Run {
             (Probe::Exist { db, keys }, Answer::Exist(exist)) if exist.len() == keys.len() => {
                 for (key, exists) in keys.iter().zip(exist) {
                     if !exists && dataset.find(db, key).is_some() {
-                        self.findings.add(db, key, "extra");
+                        self.findings.add(dataset, db, key, "extra");
                     }
                 }
             }
@@ -169,7 +169,7 @@ impl Run {
         self.findings.keys += keys.len() as u64;
         for (key, theirs) in keys {
             match (dataset.find(step.db, &key), theirs) {
-                (None, _) => self.findings.add(step.db, &key, "missing"),
+                (None, _) => self.findings.add(dataset, step.db, &key, "missing"),
                 // An equal value has an equal cost, so the replica does no more work than the primary did.
                 (Some(entry), Some(Complete { cost, .. })) => {
                     if values
@@ -177,7 +177,7 @@ impl Run {
                         .and_then(|entry| digest::complete(entry, cost.min(VALUE_COST_MAX)))
                         != theirs
                     {
-                        self.findings.add(step.db, &key, "changed");
+                        self.findings.add(dataset, step.db, &key, "changed");
                     }
                 }
                 (Some(_), None) => self.parts.push(Probe::Part {

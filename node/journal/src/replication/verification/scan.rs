@@ -1,5 +1,6 @@
 //! Scans all databases in steps of bounded cost. As with SCAN, every key that exists throughout is visited.
 
+use almandine_cluster::slot::Slot;
 use almandine_storage::digest::ELEMENT_COST;
 use almandine_storage::{AnyKey, Db};
 
@@ -13,9 +14,10 @@ pub(super) const STEP_COST: usize = 1 << 20;
 pub struct DbId(pub(super) u64);
 
 impl DbId {
-    /// Each database has a different hash seed.
-    fn of(db: &Db) -> DbId {
-        DbId(db.tables.hasher().hash(b"database"))
+    /// Each database has a different hash seed, except in a cluster, which has no SWAPDB.
+    fn of(index: u64, db: &Db) -> DbId {
+        let hash = db.tables.hasher().hash(b"database");
+        DbId(db.tables.slot_of_hash(hash).map_or(hash, |_| index))
     }
 }
 
@@ -41,10 +43,23 @@ impl<'a> Dataset<'a> {
         self.dbs[db?].stored(key)
     }
 
+    pub(super) fn slot(&self, db: u64, key: &[u8]) -> Slot {
+        let home = || {
+            self.dbs
+                .iter()
+                .nth(db.try_into().ok()?)?
+                .tables
+                .home()?
+                .try_into()
+                .ok()
+        };
+        home().unwrap_or_else(|| Slot::of(key))
+    }
+
     /// Returns the non-empty database with the lowest ID from `first` on.
     pub(super) fn db_from(&self, first: DbId) -> Option<(u64, DbId, &'a Db)> {
         let dbs = (0..).zip(self.dbs.iter()).filter(|(_, db)| !db.is_empty());
-        dbs.map(|(index, db)| (index, DbId::of(db), db))
+        dbs.map(|(index, db)| (index, DbId::of(index, db), db))
             .filter(|(_, id, _)| *id >= first)
             .min_by_key(|(_, id, _)| *id)
     }

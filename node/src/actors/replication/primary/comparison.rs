@@ -50,5 +50,6 @@ pub(super) async fn request(
         source_history: primary.position.clone().map(|(history, _)| history),
         is_requested: link.node.replication.has_consent(),
         settled: settled.unwrap_or(end),
+        reused_id: *link.node.replication.reused_id.lock(),
     })
 }

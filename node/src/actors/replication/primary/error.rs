@@ -38,7 +38,7 @@ pub(super) enum LinkError {
     /// Unreplicated writes could not be quarantined.
     Quarantine(io::Error),
     /// A sync from this external server would discard data, and no operator has agreed to that.
-    LacksData(Divergence, Source),
+    LacksData(String),
     /// A shard of a standby site may not start a full resync yet.
     Postponed(&'static str),
     /// The other site rejects a request of the handshake.
@@ -58,6 +58,18 @@ pub(super) enum LinkError {
 impl LinkError {
     pub(super) const DIFFERS: LinkError =
         LinkError::Closed("the differing data is quarantined before a full resync");
+
+    pub(super) fn lacks(lost: Divergence, source: Source) -> LinkError {
+        use Divergence::{Dataset, Suffix};
+        let advice = "run REPLICAOF NO ONE to keep the data, or repeat REPLICAOF host port to quarantine and replace it";
+        LinkError::LacksData(match (source, lost) {
+            (Source::Foreign(_), Dataset) => "the source has a new replication ID as after a restart or a long outage; its data may be older or newer than this copy".to_owned(),
+            (Source::Site(_), Dataset) => "the source's history is unrelated to this copy".to_owned(),
+            (Source::Site(_) | Source::Foreign(_), _) => "the source has lost writes that this copy has".to_owned(),
+            (_, Suffix { from }) => format!("the primary lacks this group's writes after offset {from}; {advice}"),
+            _ => format!("the primary's history is unrelated to this group's data; {advice}"),
+        })
+    }
 
     /// Names the other site in its refusal of PSYNC.
     pub(super) fn at(self, source: Source) -> LinkError {
@@ -86,24 +98,12 @@ impl fmt::Display for LinkError {
             Self::WrongNode(reply) => (WRONG_NODE, reply),
             Self::Postponed(reason) | Self::Closed(reason) => (reason, &""),
             Self::Site(error) => return write!(f, "{REFUSES_LINK}: {error}"),
-            Self::LacksData(lost, source) => ("", &describe_loss(*lost, *source)),
+            Self::LacksData(reason) => (reason, &""),
             Self::Rewinding => ("the node is rewinding its data", &""),
             Self::RoleChanged => ("the role has changed", &""),
             Self::ShuttingDown => ("the node is shutting down", &""),
         };
         write!(f, "{text}{cause}")
-    }
-}
-
-fn describe_loss(lost: Divergence, source: Source) -> String {
-    use Divergence::{Dataset, Suffix};
-    let advice = "run REPLICAOF NO ONE to keep the data, or repeat REPLICAOF host port to quarantine and replace it";
-    match (source, lost) {
-        (Source::Foreign(_), Dataset) => "the source has a new replication ID as after a restart or a long outage; its data may be older or newer than this copy".to_owned(),
-        (Source::Site(_), Dataset) => "the source's history is unrelated to this copy".to_owned(),
-        (Source::Site(_) | Source::Foreign(_), _) => "the source has lost writes that this copy has".to_owned(),
-        (_, Suffix { from }) => format!("the primary lacks this group's writes after offset {from}; {advice}"),
-        _ => format!("the primary's history is unrelated to this group's data; {advice}"),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Prepares the full resync that ends a mismatch. `probes.rs` decides when one is due.
 
 use std::cell::Cell;
-use std::io;
+use std::io::{self, ErrorKind::StorageFull};
 
 use almandine_catalog::params::Params;
 use almandine_engine::node::Node;
@@ -30,15 +30,14 @@ impl Space {
             && node.params().quarantine_max_bytes > 0
         {
             let reason = "the volume has no more free space than at the last attempt";
-            return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
+            return Err(io::Error::new(StorageFull, reason));
         }
         self.last_attempt.set(Some(volume));
         Ok(())
     }
 
     fn record_failure(&self, error: &io::Error) {
-        self.was_full
-            .set(error.kind() == io::ErrorKind::StorageFull);
+        self.was_full.set(error.kind() == StorageFull);
     }
 }
 

@@ -46,6 +46,7 @@ use actix::{
     Actor, ActorContext, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, WrapFuture,
 };
 use almandine_cluster::driver::DetectorInput;
+use almandine_cluster::site::REUSED_ID;
 use almandine_cluster::topology::{MirrorState, SiteChange};
 use almandine_engine::cluster::{Cluster, ClusterView};
 use almandine_engine::journal::{History, Id};
@@ -195,14 +196,14 @@ impl Link {
     }
 
     async fn wait_for_consent(&self, timeout: Duration) {
-        let started = Instant::now();
-        let mut proposed: Option<Instant> = None;
+        let (started, mut proposed) = (Instant::now(), None::<Instant>);
+        // An operator's consent does not cover a reused ID, and must be given again.
+        let mut may_sync = self.node.replication.reused_id.lock().is_none();
         while started.elapsed() < timeout && !self.node.replication.has_consent() {
             match self.view().and_then(|it| Some((it.mirror_state()?, it))) {
-                Some((MirrorState::Syncing, _)) => return,
-                Some((MirrorState::Synced, view))
-                    if proposed.is_none_or(|at| at.elapsed().as_secs() > 0) =>
-                {
+                Some((MirrorState::Refusing, _)) => may_sync = true,
+                Some((MirrorState::Syncing, _)) if may_sync => return,
+                Some((_, view)) if proposed.is_none_or(|at| at.elapsed().as_secs() > 0) => {
                     proposed = Some(Instant::now());
                     mirror::propose(&self.node, &view, SiteChange::Refuse { node: view.myself });
                 }
@@ -300,14 +301,17 @@ impl Link {
         standby: &mut Option<Standby<'_>>,
     ) -> Result<Option<u64>, LinkError> {
         let verification = &self.node.replication.verification;
-        let mut attempt = Attempt::default();
-        let mut event = Event::Compared;
+        let (mut attempt, mut event) = (Attempt::default(), Event::Compared);
         loop {
             event = match attempt.step(event, comparison) {
                 Effect::Inspect(lost) => {
                     Event::Inspected(lost, quarantine::has_data(self, lost).await?)
                 }
-                Effect::Refuse(lost) => return Err(LinkError::LacksData(lost, comparison.source)),
+                Effect::Refuse(lost) => return Err(LinkError::lacks(lost, comparison.source)),
+                Effect::RefuseId(id) => {
+                    *self.node.replication.reused_id.lock() = Some(id);
+                    return Err(LinkError::LacksData(REUSED_ID.to_owned()));
+                }
                 Effect::Quarantine(divergence) => {
                     Event::Preserved(quarantine::preserve(self, comparison, divergence).await?)
                 }
@@ -357,8 +361,7 @@ impl Link {
     /// Starts a partial resync.
     async fn resume(&self, id: Option<Id>, history: Option<History>) -> Result<(), LinkError> {
         if history.as_ref().is_some_and(|it| Some(it.id()) != id) {
-            let reason = "its replication ID has changed";
-            return Err(LinkError::NotReady(reason.to_owned()));
+            return Err(LinkError::NotReady("its replication ID has changed".into()));
         }
         let journal = &self.node.journal;
         let (offset, before) = (journal.offset(), journal.history().id());

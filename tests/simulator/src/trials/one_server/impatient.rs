@@ -73,9 +73,8 @@ pub(super) fn retry(shared: &Shared, number: usize, rng: &mut Rng) -> Done {
 pub(super) fn half_close(shared: &Shared, number: usize, rng: &mut Rng) -> Done {
     while !shared.is_stopped() {
         let mark = shared.now();
-        let requests = TAGS
-            .each_ref()
-            .map(|tag| format!("SET {tag}half-closed 1\r\n"));
+        let mut requests = vec![format!("SELECT {}\r\n", shared.db(0))];
+        requests.extend(TAGS.iter().map(|tag| format!("SET {tag}half-closed 1\r\n")));
         let mut replies = String::new();
         let exchanged =
             TcpStream::connect_timeout(&shared.endpoint, TIMEOUT).and_then(|mut stream| {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use almandine_storage::Rng;
 use almandine_tests::resp::{Client, Value, encode_request};
 
-use super::shared::{End, Shared, call, expect, sleep_ms};
+use super::shared::{End, Keyspace, Shared, call, expect, sleep_ms};
 use crate::trials::keys::TAGS;
 use crate::trials::schedule::choose;
 use crate::trials::trial::Done;
@@ -35,6 +35,15 @@ const PATTERNS: [&str; 20] = [
     "PING;ECHO N",
     "TYPE K:list;LRANGE K:list 0 -1",
 ];
+const CROSS_SLOT_PATTERNS: [&str; 7] = [
+    "MULTI;INCR A:n;DECR Z:n;EXEC",
+    "WATCH A:n Z:n;MULTI;INCR K:n;APPEND Z:text N;EXEC",
+    "RENAME A:m Z:m",
+    "LMOVE A:list Z:list LEFT RIGHT",
+    "BLPOP A:list Z:list 0.02",
+    "EVAL return(redis.call('INCR',ARGV[1])+redis.call('INCR',ARGV[2])) 0 A:n Z:n",
+    "SORT A:list DESC STORE Z:list",
+];
 const NAMES: [&str; 5] = ["n", "m", "other", "text", "list"];
 
 struct Mirror<'a> {
@@ -45,7 +54,11 @@ struct Mirror<'a> {
 pub(super) fn run(shared: &Shared, number: usize, rng: &mut Rng) -> Done {
     let prefix = |tag: &String| format!("{tag}mirror{number}");
     let prefixes = TAGS.each_ref().map(prefix);
-    let db = if shared.is_cluster { 0 } else { number };
+    let db = shared.db(number);
+    let mut choices = PATTERNS.to_vec();
+    if shared.keyspace != Keyspace::Sharded {
+        choices.extend(CROSS_SLOT_PATTERNS);
+    }
     shared.keep_connecting(|client| {
         let mut oracle = Client::connect(shared.oracle).map_err(|error| error.to_string())?;
         let hello = format!("HELLO {}", 2 + rng.below(2));
@@ -59,7 +72,7 @@ pub(super) fn run(shared: &Shared, number: usize, rng: &mut Rng) -> Done {
         let digest = call(&mut mirror.oracle, &format!("SCRIPT LOAD {script}"))?;
         let digest = digest.text().unwrap_or_default();
         while !shared.is_stopped() {
-            let patterns = Vec::from_iter((0..=rng.below(3)).map(|_| choose(rng, &PATTERNS)));
+            let patterns = Vec::from_iter((0..=rng.below(3)).map(|_| choose(rng, &choices)));
             let requests = patterns
                 .iter()
                 .flat_map(|it| fill(it, &prefixes, &digest, rng));

@@ -25,13 +25,13 @@ use almandine_storage::Rng;
 use almandine_tests::resp::Value;
 
 use self::observers::Channel;
-use self::shared::{Phase, QUIET_TAG, Shared, sleep_ms};
+use self::shared::{Keyspace, Phase, QUIET_TAG, Shared, sleep_ms};
 use super::host::Host;
-use super::keys::{TAGS, moving_slot};
+use super::keys::{HOME, TAGS, moving_slot, request};
 use super::schedule::{choose, send, shut_down};
 use super::trial::{Done, Mode, Persistence, Setting, Trial};
 use super::tripwire::Fault;
-use super::{Options, endpoint, report, reshapes};
+use super::{Options, databases, endpoint, report, reshapes};
 use crate::os;
 use crate::os::forks::Side;
 
@@ -74,9 +74,12 @@ pub(super) fn run_all(options: Options, seeds: Range<u64>) -> Done {
     );
     let mode = Mode::Durable;
     let mut trial = Trial::new(Setting { persistence, mode }, Fault::Kill, options);
-    match options.seed % 2 {
-        0 => reshapes::form(&mut trial, &reshapes::TWO_SHARDS, 2)?,
-        _ => trial.form_shard()?,
+    let keyspace = [Keyspace::Sharded, Keyspace::Group, Keyspace::Whole][options.seed as usize % 3];
+    let [a, b, c, d] = reshapes::TWO_SHARDS;
+    match keyspace {
+        Keyspace::Sharded => databases::form(&mut trial, &[a, b, c, d], 2)?,
+        Keyspace::Group => trial.form_shard()?,
+        Keyspace::Whole => databases::form(&mut trial, &[a, b, c, d, c, d], 3)?,
     }
     let entry = endpoint::start_witness(&mut trial, &["--endpoint-drain-time", "1"])?;
     let oracle = Host::for_node("standalone node");
@@ -98,7 +101,7 @@ pub(super) fn run_all(options: Options, seeds: Range<u64>) -> Done {
             == Side::Child
         {
             os::reseed(seed);
-            let shared = Shared::new(entry.endpoint(), oracle.address(), trial.is_cluster);
+            let shared = Shared::new(entry.endpoint(), oracle.address(), keyspace);
             let run = Run {
                 trial,
                 entry,
@@ -204,7 +207,10 @@ impl Run {
 
     fn run_round(&mut self, trouble: Trouble, rng: &mut Rng) -> Done {
         let shards = self.trial.settled_shards()?;
-        let shard = &shards[rng.below(shards.len())];
+        let is_whole = self.shared.keyspace == Keyspace::Whole;
+        let needs_data = is_whole && (trouble == Trouble::SlowSwitchover || rng.below(2) == 0);
+        let owner = shards.iter().find(|it| needs_data && it.has_slot(HOME));
+        let shard = owner.unwrap_or(&shards[rng.below(shards.len())]);
         let (primary, replicas) = (shard.nodes[0], &shard.nodes[1..]);
         let id = self.trial.nodes[primary].id;
         os::note(id, &format!("{trouble:?}"));
@@ -216,7 +222,7 @@ impl Run {
         match trouble {
             Trouble::Switchover => self.switch_over(replicas[0])?,
             Trouble::SlowSwitchover => {
-                let has_tag = |tag: &&String| shard.has_slot(shared::slot(tag));
+                let has_tag = |tag: &&String| is_whole || shard.has_slot(shared::slot(tag));
                 let tag = TAGS.iter().find(has_tag).ok_or("a shard without a tag")?;
                 self.pop_during_switchover(tag, primary, replicas[0])?;
             }
@@ -231,7 +237,12 @@ impl Run {
                 os::partition(first, second);
             }
             Trouble::SlotMove => {
-                let slot = choose(rng, &[moving_slot(), shared::slot(QUIET_TAG)]);
+                let quiet = if is_whole {
+                    HOME
+                } else {
+                    shared::slot(QUIET_TAG)
+                };
+                let slot = choose(rng, &[moving_slot(), quiet]);
                 (0..=rng.below(4)).try_for_each(|_| self.move_slots(slot, rng))?;
             }
             Trouble::EntryStop => {
@@ -270,7 +281,8 @@ impl Run {
     /// No node fails, so the job must arrive.
     fn pop_during_switchover(&mut self, tag: &str, primary: usize, replica: usize) -> Done {
         let (key, job) = (format!("{tag}jobs"), vec![b'x'; JOB_BYTES]);
-        let (id, mut worker) = (self.trial.nodes[primary].id, self.entry.endpoint_client()?);
+        let (id, mut worker) = (self.trial.nodes[primary].id, self.shared.connect());
+        let (db, address) = (self.shared.db(0), self.trial.nodes[primary].address());
         let failed = |error| format!("the worker has failed: {error}");
         let pushed = worker
             .call(&[b"RPUSH", key.as_bytes(), &job])
@@ -278,8 +290,8 @@ impl Run {
         shared::expect("RPUSH", &pushed, &Value::Integer(1))?;
         os::delay(self.entry.id, id, Duration::from_millis(100));
         worker.send(&["LPOP", &key]).map_err(failed)?;
-        self.trial.wait("the job to be taken", |trial| {
-            trial.nodes[primary].call(&format!("LLEN {key}")) == Ok(Value::Integer(0))
+        self.trial.wait("the job to be taken", |_| {
+            request(address, db, &["LLEN", &key]) == Some(Value::Integer(0))
         })?;
         self.switch_over(replica)?;
         let popped = worker.receive().map_err(failed)?;
@@ -293,15 +305,13 @@ impl Run {
         }
     }
 
-    /// Moves the slot `last` to the other shard, sometimes with all slots before it.
+    /// Moves the slot `last` to another shard, sometimes with all slots before it.
     fn move_slots(&mut self, last: usize, rng: &mut Rng) -> Done {
         let shards = self.trial.settled_shards()?;
-        let target = shards
-            .iter()
-            .find(|it| !it.has_slot(last))
-            .ok_or("one shard")?;
-        let has_none = last == moving_slot() && (0..last).all(|slot| !target.has_slot(slot));
-        let first = if has_none && rng.below(2) == 0 {
+        let (owners, others): (Vec<_>, Vec<_>) = shards.iter().partition(|it| it.has_slot(last));
+        let target = choose(rng, &others);
+        let has_all = last == moving_slot() && (0..last).all(|slot| owners[0].has_slot(slot));
+        let first = if has_all && rng.below(2) == 0 {
             0
         } else {
             last

@@ -9,7 +9,7 @@ use std::time::Duration;
 use almandine_cluster::slot::Slot;
 use almandine_tests::resp::{Client, ClientError, Value};
 
-use crate::trials::trial::Done;
+use crate::trials::trial::{Done, OTHER_DB};
 
 /// A hash tag whose slot is empty most of the time, so that moving it deletes no keys.
 pub(super) const QUIET_TAG: &str = "{quiet}";
@@ -25,10 +25,18 @@ pub(super) enum Phase {
     Delays,
 }
 
+/// Where the clients keep their keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Keyspace {
+    Group,
+    Sharded,
+    Whole,
+}
+
 pub(super) struct Shared {
     pub(super) endpoint: SocketAddr,
     pub(super) oracle: SocketAddr,
-    pub(super) is_cluster: bool,
+    pub(super) keyspace: Keyspace,
     /// The acknowledged messages of each channel.
     pub(super) published: [AtomicU64; 4],
     is_stopped: AtomicBool,
@@ -41,11 +49,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Shared {
-    pub(super) fn new(endpoint: SocketAddr, oracle: SocketAddr, is_cluster: bool) -> Shared {
+    pub(super) fn new(endpoint: SocketAddr, oracle: SocketAddr, keyspace: Keyspace) -> Shared {
         Shared {
             endpoint,
             oracle,
-            is_cluster,
+            keyspace,
             published: Default::default(),
             is_stopped: AtomicBool::new(false),
             steps: Mutex::default(),
@@ -90,12 +98,29 @@ impl Shared {
         lock(&self.phases)[mark..].to_vec()
     }
 
+    /// Returns the database of the first or second mirror. The other clients share that of the first.
+    pub(super) fn db(&self, mirror: usize) -> usize {
+        match self.keyspace {
+            Keyspace::Whole => OTHER_DB,
+            Keyspace::Group | Keyspace::Sharded => mirror,
+        }
+    }
+
     /// Connects as soon as the entry node runs.
     pub(super) fn connect(&self) -> Client {
         loop {
             if let Ok(mut client) = Client::connect(self.endpoint) {
                 client.timeout(TIMEOUT);
-                return client;
+                match self.db(0) {
+                    0 => return client,
+                    db => match client.line(&format!("SELECT {db}")) {
+                        Err(ClientError::Closed) => {}
+                        reply => {
+                            assert_eq!(reply.ok(), Some(Value::ok()), "the reply to SELECT");
+                            return client;
+                        }
+                    },
+                }
             }
             sleep_ms(20);
         }

@@ -99,20 +99,21 @@ pub(super) fn start_writer(
     })
 }
 
-/// Collects the names of the writers' keys that a node has served.
-pub(super) fn start_reader(node: SocketAddr, db: usize) -> Repeater<BTreeSet<String>> {
+/// Collects the writers' keys that a node has served.
+pub(super) fn start_reader(node: SocketAddr, db: usize) -> Repeater<BTreeSet<Key>> {
     let mut client = connect(node, db).expect("the standby is running");
-    Repeater::start(move |seen: &mut BTreeSet<String>| {
+    Repeater::start(move |seen: &mut BTreeSet<Key>| {
         let Ok(Value::Array(names)) = client.line("KEYS *live:*") else {
             return;
         };
         for name in names.iter().filter_map(Value::text) {
-            if !seen.contains(&name)
+            let key = Key { db, name };
+            if !seen.contains(&key)
                 && client
-                    .call(&["EXISTS", &name])
+                    .call(&["EXISTS", &key.name])
                     .is_ok_and(|it| it == Value::Integer(1))
             {
-                seen.insert(name);
+                seen.insert(key);
             }
         }
     })

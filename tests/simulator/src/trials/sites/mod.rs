@@ -17,10 +17,10 @@ use almandine_tests::resp::info_field;
 
 use self::clients::{Repeater, Write};
 use super::host::Host;
-use super::keys::{self, Key, Promise, TAGS};
-use super::trial::{Done, Mode, Persistence, Setting, Trial};
+use super::keys::{self, Key, Promise};
+use super::trial::{Done, Mode, OTHER_DB, Persistence, SHARDED_DB, Setting, Trial};
 use super::tripwire::{self, Fault};
-use super::{Options, reshapes};
+use super::{Options, databases, reshapes};
 use crate::os::{self, Survivors};
 
 /// Half of the round trip between the sites.
@@ -52,7 +52,7 @@ struct Sites {
 #[derive(Default)]
 struct Round {
     writers: Vec<Repeater<Vec<Write>>>,
-    readers: Vec<Repeater<BTreeSet<String>>>,
+    readers: Vec<Repeater<BTreeSet<Key>>>,
     /// The keys that were readable at the standby before its promotion.
     seen: BTreeSet<String>,
     is_promoted: bool,
@@ -71,10 +71,13 @@ impl Sites {
         };
         let mut sites =
             [(); 2].map(|()| Trial::new(setting, Fault::PowerLoss(Survivors::Nothing), options));
-        for site in &mut sites {
-            match shape {
-                Shape::Group => site.form_shard()?,
-                Shape::Cluster => reshapes::form(site, &reshapes::TWO_SHARDS, 2)?,
+        match shape {
+            Shape::Group => sites.iter_mut().try_for_each(Trial::form_shard)?,
+            Shape::Cluster => {
+                databases::form(&mut sites[0], &reshapes::TWO_SHARDS, 2)?;
+                // A standby takes the number and the kinds of its databases from the active site.
+                reshapes::form(&mut sites[1], &reshapes::TWO_SHARDS, 2, &[])?;
+                sites[1].other_dbs = databases::DATABASES;
             }
         }
         os::congest(STREAM, Duration::ZERO);
@@ -130,13 +133,14 @@ impl Sites {
     fn start_writers(&mut self, site: usize) {
         let trial = &self.sites[site];
         let kind = format!("site{site}:round{}:live", self.rounds);
-        for tag in 0..if trial.is_cluster { TAGS.len() } else { 1 } {
+        let dbs: &[usize] = match trial.is_cluster {
+            true => &[0, SHARDED_DB, 0, OTHER_DB],
+            false => &[OTHER_DB],
+        };
+        for (number, &db) in dbs.iter().enumerate() {
             let nodes = trial.nodes.iter().map(Host::address).collect();
-            self.round.writers.push(clients::start_writer(
-                site,
-                nodes,
-                Key::new(&kind, tag, trial.db()),
-            ));
+            let writer = clients::start_writer(site, nodes, Key::new(&kind, number, db));
+            self.round.writers.push(writer);
         }
     }
 
@@ -145,9 +149,8 @@ impl Sites {
         let standby = &mut self.sites[1 - self.active];
         for shard in standby.settled_shards()? {
             let primary = standby.nodes[shard.nodes[0]].address();
-            self.round
-                .readers
-                .push(clients::start_reader(primary, standby.db()));
+            let start = |db| clients::start_reader(primary, db);
+            (self.round.readers).extend(standby.dbs().into_iter().map(start));
         }
         Ok(())
     }
@@ -183,13 +186,11 @@ impl Sites {
             .drain(..)
             .flat_map(Repeater::stop)
             .collect();
-        let db = standby.db();
-        let served = seen.into_iter().map(|name| Key { db, name });
         let promised = standby
             .promises
             .iter()
             .filter(|it| it.1 == Promise::Present);
-        let keys = Vec::from_iter(promised.map(|it| it.0.clone()).chain(served));
+        let keys = Vec::from_iter(promised.map(|it| it.0.clone()).chain(seen));
         if let Some(key) = missing_keys(standby, &keys)?.first() {
             return Err(format!(
                 "the promotion has lost {}, which the standby had",

@@ -26,7 +26,7 @@ pub(super) fn check(old: &Trial, promoted: &Trial, keys: Vec<Key>) -> Done {
     let mut keys = not_saved(old, keys)?;
     // A write to the target of an unfinished migration may have reached the standby. The sites then share it, and the
     // promoted one saves it with the rest of the import.
-    if keys.iter().all(|key| key.slot() == moving_slot()) {
+    if keys.iter().all(|key| key.slot() <= moving_slot()) {
         for path in files(promoted, "resp") {
             keys = missing_in(&path, "appendonly.aof", &["--appendonly", "yes"], keys)?;
         }

@@ -99,18 +99,26 @@ fn delete(call: &mut NodeCall<'_>, slots: &SlotSet) -> Result<(Removed, u64), Co
         return Err(refusal_error(Refusal::SlotInMigration(slot)));
     }
     let (mut removed, mut count) = (Removed::default(), 0);
-    for slot in slots.iter() {
+    let mut selected = call.db;
+    for (db, slot) in (0..call.dbs.count()).flat_map(|db| slots.iter().map(move |slot| (db, slot)))
+    {
         // Start at cursor 0, with no limit on the number of keys.
-        let keys = call.dbs[0].remove_from_slot(slot.into(), &mut 0, usize::MAX, &mut removed);
+        let keys = call.dbs[db].remove_from_slot(slot.into(), &mut 0, usize::MAX, &mut removed);
         count += keys.len() as u64;
         for batch in keys.chunks(BATCH_KEYS) {
-            batch.iter().for_each(|key| call.changes.touch(0, key));
+            if std::mem::replace(&mut selected, db) != db {
+                call.changes.journal_select(db);
+            }
+            batch.iter().for_each(|key| call.changes.touch(db, key));
             let command: Vec<&[u8]> = [b"UNLINK".as_slice()]
                 .into_iter()
                 .chain(batch.iter().map(Vec::as_slice))
                 .collect();
             call.changes.journal(&command);
         }
+    }
+    if selected != call.db {
+        call.changes.journal_select(call.db);
     }
     call.changes.dirty += count;
     call.reply.ok();

@@ -13,7 +13,7 @@ use almandine_storage::Ttl;
 use tracing::{error, info, warn};
 
 use crate::commands::{CommandResult, NodeCall, table};
-use crate::journal::Id;
+use crate::node::replication_id;
 
 /// Puts the command thread to sleep. As in Redis, a non-numeric duration counts as zero.
 pub(super) fn sleep(call: &mut NodeCall<'_>) -> CommandResult {
@@ -150,7 +150,9 @@ pub(super) fn replicate(call: &mut NodeCall<'_>) -> CommandResult {
 }
 
 pub(super) fn change_replication_id(call: &mut NodeCall<'_>) -> CommandResult {
-    call.services.journal().reset_id(Id::new(call.rng.bits()));
+    call.services
+        .journal()
+        .reset_id(replication_id(call.params, call.rng.bits()));
     call.reply.ok();
     Ok(())
 }

@@ -13,7 +13,7 @@ use crate::report::commands::{Commands, Errors, Latencies};
 use crate::report::counters::Counters;
 use crate::report::fields::Fields;
 use crate::report::health::Health;
-use crate::report::keyspace::Keyspace;
+use crate::report::keyspace::{ClusterDatabases, Keyspace};
 use crate::report::members::Bus;
 use crate::report::memory::Memory;
 use crate::report::persistence::Persistence;
@@ -116,6 +116,9 @@ fn cluster(source: &mut Source<'_>, out: &mut Text) {
     out.number("cluster_enabled", is_cluster.into());
     if let Some(bus) = Bus::collect(source.shared).filter(|_| is_cluster) {
         bus.fields(out);
+    }
+    if let Some(databases) = ClusterDatabases::collect(source) {
+        databases.fields(out);
     }
     if let Some(settings) = SharedSettings::collect(source.shared) {
         settings.fields(out);

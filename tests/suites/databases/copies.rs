@@ -1,0 +1,82 @@
+//! Backups, recordings and imports with several databases.
+
+use almandine_tests::process::Directory;
+
+use super::{check_filled, endpoint, fill, operate, row, start, with_databases};
+use crate::operator::fixture::{assert_refused, path};
+use crate::operator::point_in_time::Recorder;
+use crate::standby::fixture::{Site, plan};
+
+fn kinds(site: &Site) -> Vec<String> {
+    Vec::from_iter((0..4).map(|db| row(site, db)["kind"].as_str().unwrap().to_owned()))
+}
+
+#[test]
+fn a_group_grows_into_a_cluster_whose_databases_are_whole_unless_named() {
+    let (group, dir) = (Site::group(plan().endpoints(), 1), Directory::new());
+    fill(&group, &[0, 1, 3]);
+    endpoint(&group, 3).after(&[
+        "TS.CREATE a",
+        "TS.CREATE b",
+        "TS.CREATERULE a b AGGREGATION sum 10",
+    ]);
+    operate(&group, &format!("backup {}", path(&dir, "backup")));
+    for line in [
+        format!("restore {}", path(&dir, "backup")),
+        format!(
+            "import --from {} --checkpoint {}",
+            group.address(0),
+            path(&dir, "import")
+        ),
+    ] {
+        let cluster = Site::cluster(with_databases(), 2, 0, 0);
+        operate(&cluster, "database sharded 3 --wait");
+        operate(&cluster, &format!("{line} --sharded 1"));
+        assert_eq!(kinds(&cluster), ["whole", "sharded", "sharded", "whole"]);
+        assert_ne!(row(&cluster, 0)["primary"], row(&cluster, 3)["primary"]);
+        [0, 1, 3]
+            .into_iter()
+            .for_each(|db| check_filled(&cluster, db, db));
+        endpoint(&cluster, 3)
+            .after(&["TS.ADD a 1 7", "TS.ADD a 11 1"])
+            .check_contains("TS.GET b", "7");
+    }
+}
+
+#[test]
+fn a_recording_restores_both_kinds_across_a_move_and_a_change_of_kind() {
+    let (mut source, dir) = (start(with_databases(), 0), Directory::new());
+    source.allow_warning("Connection with replica");
+    operate(&source, "database whole 2");
+    fill(&source, &[0, 2, 3]);
+    let recorder = Recorder::start(&dir, source.port(0), "");
+    fill(&source, &[1]);
+    endpoint(&source, 2).after(&["RENAME key0 key1", "RENAME key2 foo", "FLUSHDB"]);
+    operate(&source, "database sharded 2");
+    fill(&source, &[2]);
+    let mut whole = endpoint(&source, 3).after(&["RPUSH jobs a b", "LMOVE jobs active LEFT LEFT"]);
+    operate(&source, &format!("database move 3 --to {}", source.id(0)));
+    whole.check("LMOVE jobs active LEFT LEFT", "b");
+    let restore = recorder.mark(|| fill(&source, &[0]));
+
+    let target = Site::cluster(with_databases(), 3, 0, 0);
+    operate(&target, "database sharded 3 --wait");
+    operate(&target, &restore);
+    assert_eq!(kinds(&target), ["sharded", "sharded", "sharded", "whole"]);
+    (0..4).for_each(|db| check_filled(&target, db, db));
+    endpoint(&target, 3).check("LRANGE active 0 -1", "[b, a]");
+}
+
+#[test]
+fn a_backup_of_format_2_restores_its_whole_database() {
+    let restore = format!("restore {}/data/golden/backup-2", almandine_tests::DIR);
+    let plain = Site::cluster(plan(), 1, 0, 0);
+    assert_refused(plain.port(0), &restore, "cluster-databases");
+    let cluster = Site::cluster(with_databases(), 2, 0, 0);
+    operate(&cluster, "database sharded 3 --wait");
+    operate(&cluster, &restore);
+    assert_eq!(kinds(&cluster), ["sharded", "sharded", "sharded", "whole"]);
+    [0, 1, 3]
+        .into_iter()
+        .for_each(|db| check_filled(&cluster, db, db));
+}

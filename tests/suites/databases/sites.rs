@@ -1,0 +1,103 @@
+//! Standby sites of clusters with several databases, and Valkey as their source.
+
+use almandine_tests::process::{Directory, Server};
+
+use super::{KEYS, check_filled, direct, endpoint, fill, operate, row, start, with_databases};
+use crate::operator::fixture::path;
+use crate::standby::fixture::{Site, foreign_plan, plan};
+
+#[test]
+fn a_standby_takes_over_the_kinds_and_lost_writes_return_to_their_databases() {
+    let (mut old, mut new) = (
+        start(with_databases(), 0),
+        Site::cluster(plan().endpoints(), 2, 0, 0),
+    );
+    new.follow(&old.host_port(0));
+    operate(&old, "database whole 2");
+    fill(&old, &[2]);
+    endpoint(&new, 2).check("RENAME key0 renamed", "OK");
+    new.await_that("the copy", || row(&new, 2)["keys"] == KEYS);
+    new.kill_all();
+    fill(&old, &[1, 3]);
+    old.kill_all();
+    new.restart_all();
+    new.order(0, "CLUSTER STANDBY PROMOTE");
+    endpoint(&new, 2).check("RENAME key1 other", "OK");
+    old.restart_all();
+    old.await_role("standby");
+    old.await_sync();
+    operate(&new, "quarantine apply --all");
+    [1, 3].into_iter().for_each(|db| check_filled(&new, db, db));
+}
+
+/// Writes what [`fill`] does, without an endpoint.
+fn fill_valkey(valkey: &Site, db: usize) {
+    let requests = Vec::from_iter((0..KEYS).map(|key| format!("SET key{key} {db}")));
+    (0..2).for_each(|node| _ = direct(valkey, node, db).pipeline(&requests));
+}
+
+#[test]
+#[ignore = "needs Valkey"]
+fn a_valkey_cluster_with_databases_is_imported_followed_and_adopted() {
+    let foreign = foreign_plan(Server::valkey()).args(&["--cluster-databases", "4"]);
+    let (mut valkey, dir) = (Site::cluster(foreign, 2, 0, 0), Directory::new());
+    [0, 3].into_iter().for_each(|db| fill_valkey(&valkey, db));
+    let [imported, standby] = [(); 2].map(|()| Site::cluster(with_databases(), 2, 0, 0));
+    operate(&imported, "database sharded 3 --wait");
+    operate(
+        &imported,
+        &format!(
+            "import --from {} --checkpoint {}",
+            valkey.address(0),
+            path(&dir, "import")
+        ),
+    );
+    [0, 3]
+        .into_iter()
+        .for_each(|db| check_filled(&imported, db, db));
+    for line in [
+        "SELECT 4",
+        "SWAPDB 0 1",
+        "MOVE key0 3",
+        "MOVE key0 1",
+        "COPY key1 key1 DB 2",
+        "COPY key1 key2 DB 2",
+        "CLUSTER COUNTKEYSINSLOT 9189",
+        "DBSIZE",
+    ] {
+        assert_eq!(
+            direct(&imported, 1, 0).call(line),
+            direct(&valkey, 1, 0).call(line),
+            "{line}"
+        );
+    }
+
+    standby.follow(&valkey.host_port(0));
+    fill(&standby, &[0, 2]);
+    valkey.order(
+        0,
+        &format!(
+            "CLUSTER MIGRATESLOTS SLOTSRANGE 0 4000 NODE {}",
+            valkey.id(1)
+        ),
+    );
+    valkey.await_that("the migration", || {
+        direct(&valkey, 1, 0).call("EXISTS b") == "0"
+    });
+    standby.await_sync();
+    operate(&standby, "standby switch --yes");
+    [0, 2, 3]
+        .into_iter()
+        .for_each(|db| check_filled(&standby, db, db));
+
+    for node in 0..2 {
+        valkey.order(node, "SAVE");
+        valkey.order(node, "CLUSTER SAVECONFIG");
+    }
+    valkey.kill_all();
+    valkey.allow_warning("'repl-diskless-sync-delay' has no effect");
+    (0..2).for_each(|node| valkey.restart_as(node, Server::Almandine).unwrap());
+    valkey.await_that("the adoption", || {
+        direct(&valkey, 1, 0).call("SELECT 3") == "OK" && row(&valkey, 3)["keys"] == KEYS
+    });
+}

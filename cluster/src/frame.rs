@@ -185,6 +185,9 @@ pub struct Publish {
     pub channel: Vec<u8>,
     #[serde(with = "bytes")]
     pub message: Vec<u8>,
+    /// Whether the sender has given it to the subscribers of the endpoint. Only a pub/sub connection carries this.
+    #[serde(skip)]
+    pub is_delivered: bool,
 }
 
 impl Body {

@@ -87,6 +87,9 @@ pub struct DatabaseLayout {
     /// The highest number that clients may select. It never falls.
     pub last: usize,
     pub homes: Homes,
+    /// Whether each shard journals what is published on it, and delivers that to the subscribers of the endpoint, which
+    /// thus outlast failovers. It starts with the first whole database, and nodes could not safely end it.
+    pub journals_messages: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -183,7 +186,9 @@ impl Databases {
 
     /// Returns the entry with which a standby catches up with `layout`.
     pub(crate) fn copy_of(&self, layout: &DatabaseLayout) -> Option<DatabaseChange> {
-        let differs = layout.homes != *self.homes() || layout.last > self.layout.last;
+        let differs = layout.homes != *self.homes()
+            || layout.last > self.layout.last
+            || layout.journals_messages != self.layout.journals_messages;
         differs.then(|| DatabaseChange::Copy(layout.clone()))
     }
 
@@ -215,6 +220,7 @@ impl Databases {
 
     fn set_kind(&mut self, db: usize, home: Option<Slot>) {
         self.layout.homes.set(db, home);
+        self.layout.journals_messages = true;
         self.informed = Some(BTreeSet::new());
         self.enter(db, Stage::Announcing);
     }
@@ -269,6 +275,7 @@ impl DatabaseChange {
             }
             DatabaseChange::Copy(layout) if topology.standby().is_some() => {
                 databases.layout.last = databases.layout.last.max(layout.last);
+                databases.layout.journals_messages = layout.journals_messages;
                 if databases.layout.homes != layout.homes {
                     databases.layout.homes.clone_from(&layout.homes);
                     databases.informed = Some(BTreeSet::new());

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use almandine_cluster::history::Id;
 use almandine_cluster::id::ShardId;
-use almandine_forwarding::recent::switch_history;
+use almandine_forwarding::recent::{start_of_shard, switch_history};
 use almandine_forwarding::script::Digest;
 use almandine_forwarding::wire::{
     Answer, Attach, AttachmentId, Batch, End, Extras, Identity, Login, Mode, Position, Resume,
@@ -314,10 +314,8 @@ impl Lane {
         let Some(Owner { epoch, kind }) = routes.ready(self.shard, attached) else {
             return;
         };
-        let is_home = routes
-            .layout()
-            .first()
-            .is_some_and(|(home, _)| *home == self.shard);
+        let is_home = routes.journals_messages()
+            || (routes.layout().first()).is_some_and(|(home, _)| *home == self.shard);
         let attachment = self.attachment.get_or_insert_with(|| {
             let attach = Attach {
                 identity: client.identity.clone(),
@@ -361,6 +359,21 @@ impl Lane {
             .as_ref()
             .and_then(|attachment| attachment.history);
         self.heard = history.map(|history| Position { history, offset });
+    }
+
+    /// Makes the next owner repeat all messages of the shard, which is new.
+    pub(crate) fn hear_from_start(&mut self) {
+        self.heard = Some(start_of_shard());
+    }
+
+    /// Whether it has lost its owner, and no other has repeated the messages since.
+    pub(crate) fn awaits_messages(&self) -> bool {
+        self.heard.is_some() && !self.is_confirmed()
+    }
+
+    /// Keeps a later subscription from getting the messages that precede it.
+    pub(crate) fn forget_heard(&mut self) {
+        self.heard = None;
     }
 
     /// A request that blocks had not run before.

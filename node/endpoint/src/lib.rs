@@ -37,6 +37,10 @@ pub trait Routes {
     /// Returns the slot of all keys in `db`, if it is whole.
     fn whole_database(&self, db: usize) -> Option<Slot>;
 
+    /// Whether each shard delivers the messages that are published on it, and its next primary fills a gap. Otherwise the
+    /// home shard delivers all.
+    fn journals_messages(&self) -> bool;
+
     /// Returns the shards that own slots, each with the digest of its slots. The owner of the lowest slot, called the
     /// *home* shard, comes first.
     fn layout(&self) -> &[(ShardId, u64)];

@@ -44,6 +44,10 @@ impl Planner<'_> {
         {
             return Route::Ordered(slot);
         }
+        // Celery does not wait for the reply to SUBSCRIBE, so that must not wait for a shard that its jobs do not need.
+        if let Some(slot) = self.whole.filter(|_| self.is_subscription(request)) {
+            return Route::Ordered(slot);
+        }
         match policy.placement {
             Placement::Home => Route::Home,
             Placement::Any | Placement::Refused => Route::Any,
@@ -61,6 +65,15 @@ impl Planner<'_> {
                 .and_then(|cursor| Slot::try_from((cursor % SLOTS as u64) as u16).ok())
                 .map_or(Route::Home, Route::Ordered),
         }
+    }
+
+    /// Whether the request adds or removes subscriptions.
+    pub(crate) fn is_subscription(&self, request: usize) -> bool {
+        let found = self.policies.resolve(self.backlog.args(request));
+        found.is_some_and(|(command, _)| {
+            command.flags.contains(Flags::PUBSUB)
+                && command.traits.contains(Traits::FOR_SUBSCRIBERS)
+        })
     }
 
     /// Whether the first requests run in parts on several shards.
@@ -98,7 +111,7 @@ impl Planner<'_> {
             );
         }
         if self.session.is_subscriber() {
-            return (home, 1);
+            return (self.whole.and_then(|slot| routes.owner(slot)).or(home), 1);
         }
         let shards = || routes.layout().iter().map(|(shard, _)| *shard);
         let any = || shards().find(|&shard| !routes.is_down(shard)).or(home);

@@ -9,6 +9,7 @@ use almandine_storage::glob::Glob;
 use foldhash::HashSet;
 
 use crate::state::Subscription;
+use crate::wire::Position;
 
 const BYTES_MAX: usize = 4 << 20;
 const MESSAGE_BYTES: usize = 256;
@@ -16,6 +17,14 @@ const MESSAGE_BYTES: usize = 256;
 /// Returns the stream that a subscriber names when it comes from a Redis or Valkey source at the switch.
 pub fn switch_history() -> Id {
     Id::new(1)
+}
+
+/// Returns the position that a subscriber names to get all messages of a shard that has just received its first slots.
+pub fn start_of_shard() -> Position {
+    Position {
+        history: Id::new(2),
+        offset: 0,
+    }
 }
 
 #[derive(Debug, Default)]

@@ -7,6 +7,7 @@ $stdout.sync = true
 require 'sidekiq/cli'
 
 Sidekiq.logger.level = Logger::WARN
+Redis.silence_deprecations = true if Redis.respond_to?(:silence_deprecations=)
 RESULTS = Thread::Queue.new
 
 # Counts how often any job has run.

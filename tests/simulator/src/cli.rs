@@ -10,7 +10,7 @@ use crate::os::forks::{TOTALS, print};
 use crate::programs;
 use crate::trials::{self, Options, Selection, Subject};
 
-const BUGS: [Bug; 13] = [
+const BUGS: [Bug; 14] = [
     Bug::MissingFsync,
     Bug::EarlyPosition,
     Bug::SkippedQuarantine,
@@ -24,6 +24,7 @@ const BUGS: [Bug; 13] = [
     Bug::UnleasedEviction,
     Bug::LeakedPause,
     Bug::UnreadableFrame,
+    Bug::ForgottenDatabase,
 ];
 
 /// Runs whole nodes on a simulated operating system

@@ -1,11 +1,13 @@
 //! What each kind allows, and how a database changes its kind and its shard.
 
 use super::{KEYS, check_filled, direct, endpoint, fill, operate, row, start, with_databases};
+use crate::endpoint::connection::Connection;
 use crate::operator::fixture::{assert_refused, run};
 
 #[test]
 fn each_database_has_its_own_keys_and_only_a_whole_one_combines_slots() {
     let mut cluster = start(with_databases(), 0);
+    cluster.allow_warning("maxmemory");
     fill(&cluster, &[0, 1, 3]);
     let (mut sharded, mut whole) = (endpoint(&cluster, 1), endpoint(&cluster, 3));
     sharded.check("SELECT 4", "-ERR DB index is out of range");
@@ -37,6 +39,10 @@ fn each_database_has_its_own_keys_and_only_a_whole_one_combines_slots() {
         .for_each(|db| check_filled(&cluster, db, db));
     assert_eq!(row(&cluster, 3)["keys"], KEYS);
     assert!(operate(&cluster, "status").contains("whole"));
+    cluster.order(1, "CONFIG SET maxmemory-policy allkeys-random maxmemory 1");
+    cluster.await_that("the eviction", || {
+        direct(&cluster, 1, 3).call("DBSIZE") == "0"
+    });
 }
 
 #[test]
@@ -101,6 +107,31 @@ fn a_database_moves_with_its_rules_and_waiters_but_not_to_a_shard_that_is_too_sm
 }
 
 #[test]
+fn subscribers_get_each_message_once_from_any_node_and_outlast_a_switchover() {
+    let cluster = start(with_databases(), 1);
+    let subscribe = |connection: Connection| connection.after(&["SUBSCRIBE news"]);
+    let mut subscribers = Vec::from_iter((0..4).map(|node| subscribe(direct(&cluster, node, 0))));
+    subscribers.push(subscribe(endpoint(&cluster, 3)));
+    let mut publish = |mut publisher: Connection, message: &str| {
+        let script = format!("EVAL \"redis.call('PUBLISH', 'news', '{message}')\" 0");
+        publisher.call(&if message == "script" {
+            script
+        } else {
+            format!("PUBLISH news {message}")
+        });
+        for subscriber in &mut subscribers {
+            assert_eq!(subscriber.receive(), format!("[message, news, {message}]"));
+        }
+    };
+    publish(endpoint(&cluster, 3), "script");
+    cluster.order(3, "CLUSTER FAILOVER");
+    cluster.await_that("the switchover", || cluster.field(3, "role") == "master");
+    for node in [3, 0, 1, 2, 0] {
+        publish(direct(&cluster, node, 0), &node.to_string());
+    }
+}
+
+#[test]
 fn verify_finds_a_difference_in_any_database() {
     let mut cluster = start(with_databases().args(&["--replica-auto-heal", "no"]), 1);
     cluster.allow_warning("differ");
@@ -115,7 +146,7 @@ fn verify_finds_a_difference_in_any_database() {
 }
 
 #[test]
-fn cold_keys_of_both_kinds_move_and_are_evicted() {
+fn cold_keys_of_both_kinds_move() {
     let tier = [
         "--tier-dir",
         "tier",
@@ -130,6 +161,4 @@ fn cold_keys_of_both_kinds_move_and_are_evicted() {
     [1, 3]
         .into_iter()
         .for_each(|db| check_filled(&cluster, db, db));
-    cluster.order(0, "CONFIG SET maxmemory-policy allkeys-random maxmemory 1");
-    cluster.await_that("the eviction", || row(&cluster, 3)["keys"] == 0);
 }

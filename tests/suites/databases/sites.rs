@@ -85,7 +85,7 @@ fn a_valkey_cluster_with_databases_is_imported_followed_and_adopted() {
         direct(&valkey, 1, 0).call("EXISTS b") == "0"
     });
     standby.await_sync();
-    operate(&standby, "standby switch --yes");
+    operate(&standby, "standby switch");
     [0, 2, 3]
         .into_iter()
         .for_each(|db| check_filled(&standby, db, db));

@@ -46,20 +46,20 @@ impl Exception {
 
 struct Exceptions {
     all: Vec<Exception>,
+    /// Those of the earlier files count as used from the start.
     used: BTreeSet<usize>,
 }
 
 impl Exceptions {
     fn read(files: &[&str]) -> Exceptions {
-        let read = |file| std::fs::read_to_string(directory().join(file)).expect("the exceptions");
-        let text = String::from_iter(files.iter().map(read));
-        let lines = text
-            .lines()
-            .filter(|line| !line.is_empty() && !line.starts_with('#'));
-        Exceptions {
-            all: lines.map(Exception::parse).collect(),
-            used: BTreeSet::new(),
+        let (mut all, mut used) = (Vec::new(), BTreeSet::new());
+        for file in files {
+            used.extend(0..all.len());
+            let text = std::fs::read_to_string(directory().join(file)).expect("the exceptions");
+            let is_exception = |line: &&str| !line.is_empty() && !line.starts_with('#');
+            all.extend(text.lines().filter(is_exception).map(Exception::parse));
         }
+        Exceptions { all, used }
     }
 
     fn covers(&mut self, kind: Kind, transcript: &Transcript, request: &str) -> bool {

@@ -153,7 +153,7 @@ fn a_source_that_resumes_an_older_state_under_its_id_is_followed_only_with_a_new
     standby.await_that("the refusal", || standby.field(0, "site_link") == "refused");
     is_rewound.store(false, Relaxed);
     call(&source, "SET key2 2");
-    let line = format!("standby follow --from {address}");
+    let line = format!("standby follow --from {address} --yes");
     assert_refused(standby.port(0), &line, "DEBUG CHANGE-REPL-ID");
     standby.await_keys(2);
     call(&source, "DEBUG CHANGE-REPL-ID");

@@ -1,10 +1,11 @@
 //! Reads which keys clients have written on a primary since a quarantined stream forked from its own.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
 use almandine_catalog::Args;
+use almandine_catalog::databases::destination;
 use almandine_catalog::stream::{Next, RequestSplitter, is_removal};
 use almandine_cluster::history::Id;
 use almandine_protocol::Value;
@@ -35,8 +36,11 @@ pub(super) struct Evidence {
     /// How far the stream has been read.
     offset: u64,
     splitter: RequestSplitter,
-    /// By a hash of the name. A collision, like the same name in another database, can only add a conflict.
-    keys: HashMap<u64, Since>,
+    /// The database that the stream has selected, which is unknown before its first SELECT.
+    db: Option<usize>,
+    /// By the database, if that is known, and a hash of the name. A collision can only add a conflict.
+    keys: HashMap<(Option<usize>, u64), Since>,
+    flushed: BTreeSet<usize>,
     hasher: RandomState,
     others: Since,
 }
@@ -48,15 +52,19 @@ impl Evidence {
             fork,
             offset: fork.map_or(0, |(_, offset)| offset),
             splitter: RequestSplitter::default(),
+            db: None,
             keys: HashMap::new(),
+            flushed: BTreeSet::new(),
             hasher: RandomState::new(),
             others: fork.map_or(Since::Unrelated, |_| Since::Untouched),
         }
     }
 
-    pub(super) fn of(&self, name: &[u8]) -> Since {
-        let found = self.keys.get(&self.hasher.hash_one(name));
-        found.copied().unwrap_or(self.others)
+    pub(super) fn of(&self, db: usize, name: &[u8]) -> Since {
+        let hash = self.hasher.hash_one(name);
+        let found = (self.keys.get(&(Some(db), hash))).or_else(|| self.keys.get(&(None, hash)));
+        let flushed = self.flushed.contains(&db).then_some(Since::Written);
+        found.copied().or(flushed).unwrap_or(self.others)
     }
 
     /// Reads all writes that the primary has executed before this call.
@@ -116,8 +124,15 @@ impl Evidence {
     fn note(&mut self, args: Args<'_>) {
         let is_any = |names: &[&str]| names.iter().any(|name| args.is(0, name));
         let command = (self.lookup)(args);
-        // An unknown command has been renamed, or belongs to a later release.
-        if command.is_none() || is_any(&["flushall", "flushdb", "swapdb"]) {
+        if args.is(0, "select") {
+            self.db = args.integer(1).ok().and_then(|it| it.try_into().ok());
+        } else if let Some(db) = self.db.filter(|_| args.is(0, "flushdb")) {
+            self.keys.retain(|key, _| key.0 != Some(db));
+            (self.keys.iter_mut().filter(|it| it.0.0.is_none()))
+                .for_each(|it| *it.1 = Since::Written);
+            self.flushed.insert(db);
+        } else if command.is_none() || is_any(&["flushall", "flushdb", "swapdb"]) {
+            // An unknown command has been renamed, or belongs to a later release.
             self.keys.clear();
             self.others = Since::Written;
         }
@@ -125,11 +140,13 @@ impl Evidence {
         if is_removal(args) && !args.is(0, "unlink") {
             return;
         }
+        if let Some((db, at)) = destination(args) {
+            let key = (Some(db), self.hasher.hash_one(args.at(at)));
+            self.keys.insert(key, Since::Written);
+        }
         for at in command.into_iter().flat_map(|it| it.written) {
-            let since = self
-                .keys
-                .entry(self.hasher.hash_one(args.at(at)))
-                .or_insert(Since::Written);
+            let key = (self.db, self.hasher.hash_one(args.at(at)));
+            let since = self.keys.entry(key).or_insert(Since::Written);
             if !args.is(0, "bless") {
                 *since = if args.is(0, "restore") {
                     Since::Restored

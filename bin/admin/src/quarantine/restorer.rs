@@ -458,7 +458,7 @@ fn judge(group: &Group, current: &[Current], evidence: &Evidence, options: Optio
     }
     let (mut rows, mut blockers) = (Vec::new(), 0);
     for (loss, current) in group.iter().zip(current) {
-        let since = evidence.of(&loss.key.1);
+        let since = evidence.of(loss.key.0, &loss.key.1);
         let mut row = judge_key(loss, &current.state, since, options);
         let obstacle = obstacle(loss, &current.state, since, options);
         let takes_entries =

@@ -189,6 +189,7 @@ impl Draft {
             self.stop_moving_slots(new.changed_ms);
             self.0.managed.databases.end_change();
             self.0.managed.databases.layout.homes = Homes::default();
+            self.0.managed.databases.layout.journals_messages = false;
         }
         self.0.managed.site = Some(Box::new(new));
         Ok(())

@@ -3,6 +3,7 @@
 use almandine_cluster::id::ShardId;
 use almandine_forwarding::state::is_event_channel;
 use almandine_forwarding::wire::{Access, Answer, AttachmentId, End, Event, Mode, Obstacle};
+use almandine_protocol::decode;
 use bytes::Bytes;
 
 use super::{Blocked, Phase, Relay};
@@ -45,7 +46,9 @@ impl Relay {
                 let may_repeat = self.policies.is_cluster
                     && self.session.listens_everywhere()
                     && lane.is_foreign();
-                if !may_repeat
+                if self.presence.is_spreading && routes.journals_messages() {
+                    self.push_subscribed(bytes);
+                } else if !may_repeat
                     || self
                         .duplicates
                         .admit(lane.shard, &bytes, now_ms + self.timeout_ms, routes)
@@ -78,6 +81,19 @@ impl Relay {
             _ if self.presence.has_gap => {}
             Some(_) => self.deferred.extend_from_slice(&bytes),
             None => self.output.push(bytes),
+        }
+    }
+
+    /// Leaves out the messages from a shard that has yet to learn of an UNSUBSCRIBE.
+    fn push_subscribed(&mut self, mut bytes: Bytes) {
+        while !bytes.is_empty() {
+            let length = decode(&bytes).ok().flatten().map_or(bytes.len(), |it| it.1);
+            let first = bytes.split_to(length);
+            if Message::parse(&first)
+                .is_none_or(|it| self.session.has_subscription(&it.subscription))
+            {
+                self.push(first);
+            }
         }
     }
 

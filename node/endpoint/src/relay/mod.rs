@@ -151,7 +151,7 @@ impl Relay {
         if self.presence.is_spreading {
             self.maintain_presence(now_ms, routes);
         }
-        while self.may_step() && self.step(now_ms, unread, routes) {}
+        while self.may_step(routes) && self.step(now_ms, unread, routes) {}
         let check_at_ms = self.check_half_close(now_ms, routes);
         if self.is_closed() {
             return None;
@@ -165,8 +165,9 @@ impl Relay {
             .min()
     }
 
-    fn may_step(&self) -> bool {
-        !self.is_closed() && !self.presence.is_spreading && !self.may_have_left()
+    fn may_step(&self, routes: &impl Routes) -> bool {
+        let is_held = self.presence.is_spreading && !routes.journals_messages();
+        !self.is_closed() && !is_held && !self.may_have_left()
     }
 
     /// Returns whether requests were answered, so that the next ones may start.
@@ -184,6 +185,8 @@ impl Relay {
             }
         } else if unread >= UNREAD_MAX || !self.has_requests() {
             self.stall = Stall::default();
+            return false;
+        } else if self.presence.is_spreading && !self.planner(routes).is_subscription(0) {
             return false;
         } else if self.is_maintenance_next() {
             self.maintenance
@@ -212,6 +215,7 @@ impl Relay {
             self.limits.unauthenticated()
         };
         if self.phase == Phase::Stopping
+            && !self.presence.is_spreading
             && self.backlog.is_empty()
             && (self.presence.has_gap || !self.session.is_in_transaction())
         {

@@ -21,8 +21,10 @@ pub(super) struct Presence {
     pub(super) is_logged_in: bool,
     /// When an owner that had accepted them was last lost.
     detached_ms: Option<u64>,
-    /// The home shard and [`Routes::lost_primaries`] at the last check.
+    /// The home shard and [`Routes::lost_primaries`] at the last check, unless shards journal their messages.
     seen: Option<(ShardId, u64)>,
+    /// If they do, the shards that a subscriber has been listening to.
+    shards: Vec<ShardId>,
 }
 
 impl Relay {
@@ -43,7 +45,7 @@ impl Relay {
     }
 
     /// Called before the attachment of `lane` is lost. In a group, the next owner finds out what a subscriber has missed.
-    /// In a cluster it cannot, because messages are not in the journal.
+    /// In a cluster it can only if [`Routes::journals_messages`].
     pub(super) fn before_loss(&mut self, lane: usize, now_ms: u64, routes: &mut impl Routes) {
         let (lane, session) = (&self.lanes[lane], &self.session);
         if lane.is_confirmed() {
@@ -66,7 +68,13 @@ impl Relay {
     /// on which a script may have published.
     pub(super) fn follow_layout(&mut self, routes: &mut impl Routes) {
         let current = (routes.layout().first()).map(|(home, _)| (*home, routes.lost_primaries()));
+        let current = current.filter(|_| !routes.journals_messages());
         let seen = std::mem::replace(&mut self.presence.seen, current);
+        if self.hears_every_shard(routes) {
+            self.follow_shards(routes);
+        } else {
+            self.presence.shards.clear();
+        }
         if !self.policies.is_cluster || !self.session.listens() {
             return;
         }
@@ -82,13 +90,40 @@ impl Relay {
         }
     }
 
+    fn hears_every_shard(&self, routes: &impl Routes) -> bool {
+        self.session.is_subscribed_at_home() && routes.journals_messages()
+    }
+
+    /// Publishers can reach a new shard before its subscribers do, and a shard that has left repeats nothing.
+    fn follow_shards(&mut self, routes: &mut impl Routes) {
+        let shards = routes.layout().iter().map(|(shard, _)| *shard);
+        if routes.layout().is_empty() || shards.clone().eq(self.presence.shards.iter().copied()) {
+            return;
+        }
+        let known = std::mem::replace(&mut self.presence.shards, shards.collect());
+        let has_left = |shard| known.contains(&shard) && !self.presence.shards.contains(&shard);
+        if (self.lanes.iter()).any(|lane| has_left(lane.shard) && lane.awaits_messages()) {
+            self.report_gap(routes);
+        }
+        let is_new = |shard: &ShardId| !known.is_empty() && !known.contains(shard);
+        for shard in Vec::from_iter(self.presence.shards.iter().copied().filter(is_new)) {
+            let lane = self.lane(shard);
+            let lane = &mut self.lanes[lane];
+            if lane.attachment().is_none() {
+                lane.hear_from_start();
+            } else if !lane.has_feeds(&self.session, true) {
+                self.report_gap(routes);
+            }
+        }
+    }
+
     /// A client that listens is disconnected after `endpoint-timeout` without an owner, because no error would reach it.
     pub(super) fn maintain_presence(&mut self, now_ms: u64, routes: &mut impl Routes) {
         if self.presence.has_gap {
             return;
         }
         let shards = routes.layout().len();
-        let needed = if self.session.listens_everywhere() {
+        let needed = if self.session.listens_everywhere() || self.hears_every_shard(routes) {
             shards
         } else {
             shards.min(1)
@@ -103,11 +138,18 @@ impl Relay {
                 .iter()
                 .position(|(shard, _)| *shard == lane.shard);
             if rank.is_none() && lane.attachment().is_none() {
+                if routes.journals_messages() && shards > 0 {
+                    self.lanes[index].forget_heard();
+                }
                 continue;
             }
-            let has_feeds = lane.has_feeds(&self.session, rank == Some(0));
+            let is_home = rank == Some(0) || routes.journals_messages();
+            let has_feeds = lane.has_feeds(&self.session, is_home);
             let is_confirmed = has_feeds && (lane.is_idle() || lane.work().is_some());
-            is_present &= is_confirmed || (rank.is_none() && !self.presence.is_spreading);
+            let has_left = || routes.layout().iter().all(|it| it.0 != lane.shard);
+            is_present &= is_confirmed
+                || (rank.is_none() && !self.presence.is_spreading)
+                || (routes.journals_messages() && has_left());
             if !has_feeds && self.presence.absence.may_retry(now_ms) {
                 self.start(lane.shard, Work::presence(), now_ms, routes);
             }

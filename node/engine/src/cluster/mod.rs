@@ -213,6 +213,10 @@ impl ClusterView {
         home.is_none_or(|home| Some(home.shard) == self.shard_id())
     }
 
+    pub fn journals_messages(&self) -> bool {
+        self.topology.databases().layout.journals_messages
+    }
+
     fn pair(&self) -> Option<&Pair> {
         self.topology.site()?.pairs.get(&self.shard_id()?)
     }

@@ -2,7 +2,7 @@
 //! not be dropped.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use almandine_cluster::frame::Publish;
 
@@ -21,6 +21,7 @@ pub fn gap_notice() -> Publish {
         is_shard: true,
         channel: GAP_CHANNEL.to_vec(),
         message: Vec::new(),
+        is_delivered: false,
     }
 }
 
@@ -35,6 +36,8 @@ pub struct Relay {
 
     /// Messages that a node did not get or did not acknowledge.
     pub dropped: AtomicU64,
+    /// Whether this node has left it to another to deliver a message on the endpoint. Only then can a drop leave a gap.
+    has_delegated: AtomicBool,
 }
 
 /// Counts messages as queued until it is dropped.
@@ -48,6 +51,14 @@ impl Relay {
     /// Returns the bytes of the messages that are still queued for at least one node.
     pub fn queued_bytes(&self) -> usize {
         self.queued_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn delegate(&self) {
+        self.has_delegated.store(true, Ordering::Relaxed);
+    }
+
+    pub fn can_leave_gap(&self) -> bool {
+        self.has_delegated.load(Ordering::Relaxed)
     }
 
     /// Whether publishers must wait.

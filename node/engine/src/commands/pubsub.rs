@@ -13,6 +13,7 @@ use crate::clients::session::ReplyMode;
 use crate::cluster::ClusterView;
 use crate::cluster::relay::is_gap_notice;
 use crate::commands::help;
+use crate::process::moment::steady_ms;
 
 fn subscribe(call: &mut NodeCall<'_>) -> CommandResult {
     add_subscriptions(call, Kind::Channel);
@@ -86,16 +87,64 @@ pub(crate) fn is_relayed_elsewhere(view: &ClusterView, kind: Kind) -> bool {
     kind == Kind::Channel && !view.is_home()
 }
 
+/// How a message reaches the subscribers of the endpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Delivery {
+    /// From this node, or in a cluster from the home shard.
+    Plain,
+    /// From this shard, whose journal has the message.
+    Journalled,
+    /// From the home shard, although the other messages are journalled: this node is a replica or a spare.
+    Delegated,
+    /// The primary has delivered it, and sends it to this replica on the bus too.
+    Done,
+}
+
+fn delivery(call: &NodeCall<'_>, kind: Kind) -> Delivery {
+    let Some(view) = (call.cluster.cluster_mode_view()).filter(|_| kind == Kind::Channel) else {
+        return Delivery::Plain;
+    };
+    let is_copy = view.topology.standby().is_some() || view.replicates_external();
+    let has_slots = view.own_shard().is_some_and(|it| !it.slots.is_empty());
+    match view.journals_messages() {
+        // The primary may have learned first that messages are journalled.
+        journals if call.origin.is_replay() && (journals || !is_copy) => Delivery::Done,
+        true if has_slots && !call.services.replication().is_replica() => Delivery::Journalled,
+        true if !is_copy => Delivery::Delegated,
+        _ => Delivery::Plain,
+    }
+}
+
+fn broadcast(call: &mut NodeCall<'_>, kind: Kind, is_delivered: bool) {
+    call.session.has_published = true;
+    let publish = Publish {
+        is_shard: kind == Kind::Shard,
+        channel: call.args.at(1).to_vec(),
+        message: call.args.at(2).to_vec(),
+        is_delivered,
+    };
+    if let Some(cluster) = call
+        .services
+        .cluster()
+        .filter(|_| kind == Kind::Channel && !is_delivered)
+    {
+        cluster.relay.delegate();
+    }
+    if !is_gap_notice(&publish) {
+        call.registries.outgoing.broadcast(publish);
+    }
+}
+
 fn send(call: &mut NodeCall<'_>, kind: Kind) -> CommandResult {
     let (channel, message) = (call.args.at(1), call.args.at(2));
     if call.cluster.cluster_view().is_some() && !call.cluster.is_cluster() {
         refuse_if_demoted(call)?;
     }
-    let is_elsewhere = call
-        .cluster
-        .cluster_view()
-        .is_some_and(|view| is_relayed_elsewhere(view, kind));
+    let delivery = delivery(call, kind);
+    let is_elsewhere = delivery != Delivery::Journalled
+        && (call.cluster.cluster_view()).is_some_and(|view| is_relayed_elsewhere(view, kind));
     let receivers = match is_elsewhere {
+        _ if delivery == Delivery::Done => 0,
         true => call.registries.publish_to_direct_clients(channel, message),
         false => call.registries.publish(kind, channel, message),
     };
@@ -112,33 +161,29 @@ fn send(call: &mut NodeCall<'_>, kind: Kind) -> CommandResult {
         .cluster
         .cluster_view()
         .is_some_and(|view| view.topology.members().len() > 1);
-    if has_peers && call.cluster.is_cluster() {
-        // Session 0 replays the primary's replication stream. In a cluster, only older releases replicate PUBLISH, and
-        // such a primary has already broadcast the message to all nodes.
-        if call.session.id() != 0 {
-            call.session.has_published = true;
-            let publish = Publish {
-                is_shard: kind == Kind::Shard,
-                channel: channel.to_vec(),
-                message: message.to_vec(),
-            };
-            if !is_gap_notice(&publish) {
-                call.registries.outgoing.broadcast(publish);
-            }
-        }
-    } else if has_peers || call.services.replication().has_recent_replicas() {
+    let has_bus = has_peers && call.cluster.is_cluster();
+    // Session 0 replays the primary's replication stream, and the primary has already broadcast the message.
+    if has_bus && call.session.id() != 0 {
+        broadcast(call, kind, delivery == Delivery::Journalled);
+    }
+    let has_replicas = has_peers || call.services.replication().has_recent_replicas();
+    if delivery == Delivery::Journalled || (has_replicas && !has_bus) {
         // Without cluster mode, messages reach replicas through the replication stream. Propagate even if none is
         // connected: the replicas of a newly promoted primary may still be reconnecting.
         let words: Vec<&[u8]> = call.args.from(0).collect();
         call.changes.journal(&words);
         is_journalled = true;
     }
-    if !is_elsewhere && !call.origin.is_replay() && call.params.has_endpoint() {
+    let is_delegated = delivery == Delivery::Delegated;
+    if is_delegated {
+        call.registries.relayed_ms = Some(steady_ms());
+    }
+    if (is_delegated || !is_elsewhere) && !call.origin.is_replay() && call.params.has_endpoint() {
         let (recent, offset) = (
             &mut call.registries.recent,
             call.services.journal().offset(),
         );
-        match is_journalled && call.changes.is_journalled() {
+        match is_journalled && !is_delegated && call.changes.is_journalled() {
             true => recent.push(offset, kind, channel, message),
             false => recent.skip(offset),
         }

@@ -55,6 +55,8 @@ pub struct ClientRegistries {
     /// Pub/sub subscriptions.
     pub pubsub: Rc<RefCell<Subscriptions>>,
     pub recent: RecentMessages,
+    /// When a message last arrived that only the home shard gives to the endpoint, although shards journal theirs.
+    pub relayed_ms: Option<i64>,
     /// This site's messages around the switch from a Redis or Valkey source, for the subscribers that come from there.
     pub since_switch: Option<RecentMessages>,
     /// Counts PUBLISH and SPUBLISH.

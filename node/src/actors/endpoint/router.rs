@@ -513,6 +513,10 @@ impl Routes for ConnectionRoutes<'_> {
         self.0.view.topology.databases().homes().get(db)
     }
 
+    fn journals_messages(&self) -> bool {
+        self.0.view.journals_messages()
+    }
+
     fn layout(&self) -> &[(ShardId, u64)] {
         &self.0.targets.layout
     }

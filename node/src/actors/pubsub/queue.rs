@@ -135,6 +135,7 @@ impl Queue {
     /// Only the endpoint promises its subscribers every message, so only its deployments keep trying to deliver this.
     fn report_gap(&self, state: &mut State) {
         if self.links.node.params().has_endpoint()
+            && self.links.cluster().relay.can_leave_gap()
             && !state.batches.back().is_some_and(|last| last.is_gap)
             && self.target().is_some()
         {

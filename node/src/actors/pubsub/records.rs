@@ -1,8 +1,10 @@
 //! The record format of a pub/sub connection. Frame boundaries are arbitrary, so a message may span several frames.
 //!
 //! ```text
-//!   [is shard u8][channel length u64][message length u64][channel][message]      integers are big-endian
+//!   [kind u8][channel length u64][message length u64][channel][message]      integers are big-endian
 //! ```
+//!
+//! The kind is 1 for a shard channel, 2 for a message that [is delivered](Publish::is_delivered), and otherwise 0.
 
 use std::io;
 
@@ -21,9 +23,10 @@ pub(super) fn encode(messages: &[Publish]) -> Vec<u8> {
         is_shard,
         channel,
         message,
+        is_delivered,
     } in messages
     {
-        bytes.push((*is_shard).into());
+        bytes.push(if *is_delivered { 2 } else { (*is_shard).into() });
         bytes.extend((channel.len() as u64).to_be_bytes());
         bytes.extend((message.len() as u64).to_be_bytes());
         bytes.extend_from_slice(channel);
@@ -42,7 +45,7 @@ pub(super) fn decode(bytes: &[u8], length_max: u64) -> io::Result<(Vec<Publish>,
                 .iter()
                 .fold(0, |sum, &byte| sum << 8 | u64::from(byte))
         };
-        if header[0] > 1 || length(1).max(length(9)) > length_max {
+        if header[0] > 2 || length(1).max(length(9)) > length_max {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 "a pub/sub message is malformed or too long",
@@ -56,6 +59,7 @@ pub(super) fn decode(bytes: &[u8], length_max: u64) -> io::Result<(Vec<Publish>,
         };
         messages.push(Publish {
             is_shard: header[0] == 1,
+            is_delivered: header[0] == 2,
             channel: channel.to_vec(),
             message: message.to_vec(),
         });
@@ -74,6 +78,7 @@ mod tests {
     fn the_format_is_stable() {
         let message = Publish {
             is_shard: true,
+            is_delivered: false,
             channel: b"c".to_vec(),
             message: b"hi".to_vec(),
         };
@@ -89,7 +94,8 @@ mod tests {
             let mut rng = Rng::new(seed);
             let messages: Vec<Publish> = (0..5)
                 .map(|byte| Publish {
-                    is_shard: rng.below(2) == 0,
+                    is_shard: byte % 3 == 1,
+                    is_delivered: byte % 3 == 2,
                     channel: vec![byte; rng.below(4)],
                     message: vec![byte; rng.below(40)],
                 })

@@ -77,6 +77,7 @@ mod tests {
     fn push(held: &mut HeldBroadcasts, offset: u64, message: Vec<u8>) {
         let publish = Publish {
             is_shard: false,
+            is_delivered: false,
             channel: Vec::new(),
             message,
         };

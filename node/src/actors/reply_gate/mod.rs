@@ -77,7 +77,10 @@ impl Waiting {
                 .reply_status(node.params().durability(), barrier)
         };
         let mut messages = Vec::from_iter(std::iter::from_fn(|| self.broadcasts.pop(status)));
-        if std::mem::take(&mut self.broadcasts.has_gap) && node.params().has_endpoint() {
+        if std::mem::take(&mut self.broadcasts.has_gap)
+            && node.params().has_endpoint()
+            && (node.cluster.as_ref()).is_some_and(|it| it.relay.can_leave_gap())
+        {
             messages.insert(0, gap_notice());
         }
         node.broadcast(messages);

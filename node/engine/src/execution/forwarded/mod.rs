@@ -4,6 +4,7 @@
 mod former_users;
 mod rules;
 mod run;
+mod subscribers;
 mod transfer;
 
 use std::collections::BTreeMap;
@@ -169,23 +170,6 @@ impl Core {
         }
     }
 
-    /// Ends the sessions that get other nodes' messages here, which makes their entry nodes disconnect the clients.
-    pub(super) fn drop_forwarded_subscribers(&mut self) {
-        if self
-            .cluster
-            .cluster_view()
-            .is_none_or(|view| !view.is_home())
-        {
-            return;
-        }
-        let pubsub = self.registries.pubsub.borrow();
-        for client in pubsub.global_subscribers().filter(|it| it.is_forwarded) {
-            self.registries
-                .outgoing
-                .unblock_and_close(client, Vec::new());
-        }
-    }
-
     /// Ends a client's wait for keys or replicas without a reply. Returns whether it had one.
     pub fn withdraw_forwarded(&mut self, client: u64) -> bool {
         let waits = self
@@ -335,7 +319,9 @@ fn report_replayed_messages(core: &mut Core, requests: Requests<'_>) {
                     .intersects(Flags::SCRIPT_RUNNER | Flags::PUBSUB)
         })
     };
-    if core.cluster.is_cluster() && (0..requests.len()).any(may_publish) {
+    let view = core.cluster.cluster_mode_view();
+    if view.is_some_and(|it| !it.journals_messages()) && (0..requests.len()).any(may_publish) {
+        core.node.cluster.iter().for_each(|it| it.relay.delegate());
         core.registries.outgoing.broadcast(gap_notice());
     }
 }

@@ -1,5 +1,6 @@
 //! The admission of forwarded requests.
 
+use almandine_catalog::channels::Kind;
 use almandine_catalog::databases::covers_selected;
 use almandine_catalog::{Cause, CommandError, Flags, Group, Traits};
 use almandine_cluster::refusal;
@@ -17,6 +18,7 @@ use super::transfer::forwarded;
 use crate::cluster::databases::{home, require_open};
 use crate::cluster::errors::{redirection_error, refusal_error};
 use crate::commands::cluster::DISABLED;
+use crate::commands::pubsub::published_kind;
 use crate::execution::Core;
 use crate::execution::admission::{NO_REPLICAS, Refusal, Request};
 use crate::execution::consistency::accesses_data;
@@ -101,6 +103,7 @@ pub(in crate::execution) fn check_forwarded(request: &mut Request<'_>) -> Result
     }
     if core.cluster.is_cluster() {
         prepare_flush(request, mode, effects);
+        check_publisher(request)?;
         check_slots(request, placement, mode, effects)?;
     }
     Ok(())
@@ -122,6 +125,18 @@ fn prepare_flush(request: &mut Request<'_>, mode: Mode, effects: Effects) {
             is_chosen && !search.update_for_flush(settings).entries.is_empty()
         });
     forwarded(request.session).drops_indexes = drops_indexes;
+}
+
+/// Subscribers may no longer listen to a shard without slots, or not yet.
+fn check_publisher(request: &Request<'_>) -> Result<(), CommandError> {
+    let view = request.engine.core.cluster.cluster_view();
+    let is_misdirected = published_kind(request.command) == Some(Kind::Channel)
+        && !is_queued(request.command, request.session)
+        && view.is_some_and(|it| it.journals_messages() && it.routing.owned_slots().is_empty());
+    match is_misdirected {
+        true => Err(Cause::TryAgain.error("Slots are moving between the shards")),
+        false => Ok(()),
+    }
 }
 
 /// Changes when cursors lose their meaning: on another node, after a restart or a failover, and when slots arrive.

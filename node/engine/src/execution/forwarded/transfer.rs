@@ -7,7 +7,7 @@ use almandine_catalog::OwnedRequest;
 use almandine_catalog::channels::Kind;
 use almandine_catalog::params::PasswordHash;
 use almandine_cluster::history::History;
-use almandine_forwarding::recent::switch_history;
+use almandine_forwarding::recent::{start_of_shard, switch_history};
 use almandine_forwarding::state::SubscriptionChange;
 use almandine_forwarding::state::{
     Changes, Credentials, Options, Queue, Restore, Subscription, Tracker, TransactionChange,
@@ -64,6 +64,9 @@ impl Core {
         session.authenticate_by_certificate(accounts);
         let journal = &self.node.journal;
         let kept = |position: Position| {
+            if position == start_of_shard() {
+                return Some(0);
+            }
             journal.history().common_offset(
                 journal.offset(),
                 &History::new(position.history),

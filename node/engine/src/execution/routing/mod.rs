@@ -47,6 +47,7 @@ impl Engine {
         }
         report_kept_keys(&self.core, before);
         release_observers(&mut self.core, before);
+        self.core.follow_messages(before);
         redirect_blocked(&mut self.core);
         close_channels(&mut self.core);
         if let (Some(stats), Some(view)) = (
@@ -63,7 +64,7 @@ impl Core {
     /// Delivers a message that was published on another node to local subscribers.
     pub fn deliver_remote_publish(&mut self, publish: &Publish) {
         if is_gap_notice(publish) {
-            return self.drop_forwarded_subscribers();
+            return self.report_relay_gap();
         }
         let kind = match publish.is_shard {
             true => Kind::Shard,
@@ -73,7 +74,15 @@ impl Core {
             channel, message, ..
         } = publish;
         let view = self.cluster.cluster_view();
-        match view.is_some_and(|view| is_relayed_elsewhere(view, kind)) {
+        if kind == Kind::Channel
+            && !publish.is_delivered
+            && view.is_some_and(|it| it.journals_messages())
+        {
+            // No journal has it, so the next primary could not tell whether a subscriber has missed it.
+            self.registries.recent.skip(self.node.journal.offset());
+            self.registries.relayed_ms = Some(self.steady_ms);
+        }
+        match publish.is_delivered || view.is_some_and(|view| is_relayed_elsewhere(view, kind)) {
             true => self.registries.publish_to_direct_clients(channel, message),
             false => self.registries.publish(kind, channel, message),
         };

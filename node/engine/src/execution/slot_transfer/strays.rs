@@ -170,16 +170,11 @@ impl SlotTransfers {
         }
         let (dbs, strays) = (&mut core.keyspace.dbs, &mut self.strays);
         if is_first {
-            let mut slots = strays.slots.clone();
-            if empties_spare {
-                slots.extend(
-                    SlotSet::full()
-                        .iter()
-                        .filter(|&slot| dbs.count_in_slot(slot.into()) > 0),
-                );
-            }
+            let all = empties_spare.then(SlotSet::full);
+            let slots = all.as_ref().unwrap_or(&strays.slots).iter().map(u16::from);
+            let slots = Vec::from_iter(slots.filter(|&slot| dbs.count_in_slot(slot) > 0));
             strays.export = Some(StrayExport {
-                keys: DatasetExport::new(dbs, &Vec::from_iter(slots.iter().map(u16::from))),
+                keys: DatasetExport::new(dbs, &slots),
                 flushes: dbs.generation(),
                 empties_spare,
             });

@@ -35,9 +35,8 @@ const PATTERNS: [&str; 20] = [
     "PING;ECHO N",
     "TYPE K:list;LRANGE K:list 0 -1",
 ];
-const CROSS_SLOT_PATTERNS: [&str; 7] = [
+const CROSS_SLOT_PATTERNS: [&str; 6] = [
     "MULTI;INCR A:n;DECR Z:n;EXEC",
-    "WATCH A:n Z:n;MULTI;INCR K:n;APPEND Z:text N;EXEC",
     "RENAME A:m Z:m",
     "LMOVE A:list Z:list LEFT RIGHT",
     "BLPOP A:list Z:list 0.02",

@@ -74,10 +74,17 @@ pub(super) fn run_all(options: Options, seeds: Range<u64>) -> Done {
     );
     let mode = Mode::Durable;
     let mut trial = Trial::new(Setting { persistence, mode }, Fault::Kill, options);
-    let keyspace = [Keyspace::Sharded, Keyspace::Group, Keyspace::Whole][options.seed as usize % 3];
+    let keyspace = match options.seed % 5 {
+        0 | 3 => Keyspace::Sharded,
+        1 | 4 => Keyspace::Group,
+        _ => Keyspace::Whole,
+    };
     let [a, b, c, d] = reshapes::TWO_SHARDS;
     match keyspace {
-        Keyspace::Sharded => databases::form(&mut trial, &[a, b, c, d], 2)?,
+        Keyspace::Sharded => {
+            reshapes::form(&mut trial, &[a, b, c, d], 2, &["--cluster-databases", "2"])?;
+            trial.insist(0, "SELECT 1")?;
+        }
         Keyspace::Group => trial.form_shard()?,
         Keyspace::Whole => databases::form(&mut trial, &[a, b, c, d, c, d], 3)?,
     }
@@ -215,7 +222,8 @@ impl Run {
         let id = self.trial.nodes[primary].id;
         os::note(id, &format!("{trouble:?}"));
         self.shared.enter(match trouble {
-            Trouble::Switchover | Trouble::Kill | Trouble::EntryStop => Phase::Outage,
+            Trouble::Switchover | Trouble::Kill => Phase::Outage,
+            Trouble::EntryStop => Phase::EntryStop,
             _ => Phase::Delays,
         });
         let outage_ms = choose(rng, &[200, 1500, 6000]);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use almandine_storage::Rng;
 use almandine_tests::resp::{Client, ClientError, Value};
 
-use super::shared::{End, QUIET_TAG, Shared, TIMEOUT, call, sleep_ms};
+use super::shared::{End, Keyspace, Phase, QUIET_TAG, Shared, TIMEOUT, call, sleep_ms};
 use crate::trials::keys::TAGS;
 use crate::trials::trial::Done;
 
@@ -78,7 +78,16 @@ pub(super) fn publish(shared: &Shared, number: usize, rng: &mut Rng) -> Done {
 
 pub(super) fn subscribe(shared: &Shared, number: usize, channel: Channel) -> Done {
     let published = || shared.published[channel as usize].load(Relaxed);
+    let mut connections = 0;
+    let is_kept =
+        matches!(channel, Channel::Plain | Channel::Script) && shared.keyspace == Keyspace::Whole;
     shared.keep_connecting(|client| {
+        connections += 1;
+        if is_kept && connections > 1 && !shared.phases_since(0).contains(&Phase::EntryStop) {
+            return Err(
+                format!("{channel:?}: a subscriber of a whole database was disconnected").into(),
+            );
+        }
         call(client, &channel.subscription())?;
         // The next message may have been on its way already.
         let (mut next, mut heard, mut since) = (published() + 2, Vec::new(), Instant::now());

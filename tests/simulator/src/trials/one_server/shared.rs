@@ -21,6 +21,8 @@ pub(super) enum Phase {
     Healthy,
     /// A node may be gone, but those that run are prompt.
     Outage,
+    /// Like an outage, of the entry node.
+    EntryStop,
     /// A request may wait in the network or in a frozen node, as it could on its way to one server.
     Delays,
 }

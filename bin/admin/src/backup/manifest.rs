@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn rejects_newer_versions_paths_gaps_and_overlaps() {
         for (from, to, reason) in [
-            (":1,\"started_at\"", ":2,\"x\"", "format version 2"),
+            (":1,\"started_at\"", ":3,\"x\"", "format version 3"),
             ("a.rdb", "../a.rdb", "plain file name"),
             ("99", "98", "only 16383"),
             ("99", "100", "repeats"),

@@ -26,6 +26,7 @@ fn run(suite: &str, selection: &[&str]) -> Result<String, String> {
 }
 
 #[test]
+#[ignore = "needs the time of the nightly job"]
 fn every_case_succeeds() {
     let report = run(long_tail::CASES, &[]).expect("every case should succeed");
     assert!(report.contains("| lindex-large "), "{report}");

@@ -57,6 +57,7 @@ fn large_transaction_releases_memory() {
 }
 
 #[test]
+#[ignore = "needs the time of the nightly job"]
 fn many_subscriptions_release_memory() {
     const STEP: usize = 1_000;
     let mut fixture = Fixture::start(&[]);

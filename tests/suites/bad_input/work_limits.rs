@@ -93,6 +93,7 @@ fn is_linear(tenth: f64, whole: f64) -> bool {
 }
 
 #[test]
+#[ignore = "needs the time of the nightly job"]
 fn requests_run_below_each_limit_and_change_nothing_above_it() {
     for case in include_str!("work_limits.txt").split("\n\n").skip(1) {
         let node = start();
@@ -117,6 +118,7 @@ fn requests_run_below_each_limit_and_change_nothing_above_it() {
 }
 
 #[test]
+#[ignore = "needs the time of the nightly job"]
 fn ordinary_requests_run_at_any_size_in_linear_time() {
     let requests = [
         r#"JSON.SET k $ {"items":[<<{"id":^^,"name":"item_^^"},>>N{}]}"#,

@@ -315,10 +315,13 @@ fn the_formats_of_cluster_version_13_keep_their_bytes() {
     let [active, standby] = paired();
     let stored = rmp_serde::to_vec(&standby).unwrap();
     assert_eq!(rmp_serde::from_slice::<Topology>(&stored).unwrap(), standby);
+    let mut report = report(&standby);
+    // Later versions add this field, which a receiver at version 13 ignores.
+    report.databases = None;
     let all = [
         stored,
         rmp_serde::to_vec(&standby.site_entry(claim(3, 2, LOW), 7)).unwrap(),
-        report(&standby).encode(),
+        report.encode(),
         Marker::of(&active, node(1)).unwrap().encode(),
     ];
     let hex =

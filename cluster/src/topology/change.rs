@@ -225,7 +225,9 @@ impl Topology {
                 external_primary,
             } => self.set_external_primary(*node, external_primary.as_ref()),
         }?;
-        self.discard_obsolete_layout();
+        // The initial layout is obsolete once any slot has an owner.
+        let is_owned = self.shards.values().any(|shard| !shard.slots.is_empty());
+        self.layout = self.layout.filter(|_| !is_owned);
         self.reconcile_migrations();
         Ok(Applied::Done)
     }

@@ -325,7 +325,7 @@ fn begin(
     Ok(())
 }
 
-/// Each database has a slot of its own, so that it can move alone. Moving slot 0 would disconnect all subscribers.
+/// Each database has a separate slot, so that it can move alone. Moving slot 0 would disconnect all subscribers.
 fn free_slot(topology: &Topology, primary: NodeId) -> Result<Slot, Refusal> {
     let shard = &topology.shards()[&topology.require_primary(primary, "DATABASE")?];
     let is_open = |slot: &Slot| {

@@ -35,12 +35,6 @@ impl Topology {
         self.layout = layout.filter(|layout| layout.primaries > 0);
     }
 
-    /// Discards the layout if any slot has an owner.
-    pub(super) fn discard_obsolete_layout(&mut self) {
-        let is_owned = self.shards.values().any(|shard| !shard.slots.is_empty());
-        self.layout = self.layout.filter(|_| !is_owned);
-    }
-
     /// Applies the layout if there are enough nodes. The earliest members become primaries.
     pub(crate) fn apply_layout(&mut self) {
         if self.layout.is_none() {

@@ -3,7 +3,7 @@
 //! ```text
 //!   string/ list/ ...  one family each; table entries follow the handlers or are in entries.rs
 //!   call.rs            the context passed to a handler
-//!   changes.rs         what a handler has changed, for the journal and the observers
+//!   changes/           what a handler has changed, for the journal and the observers
 //!   scan.rs            code shared by the SCAN commands
 //!   random.rs          code shared by the random-member commands
 //!   element.rs         encoding of stored elements as replies

@@ -184,6 +184,8 @@ fn drains_marked_records_from_all_slots() {
 fn a_slot_has_a_table_while_it_has_keys() {
     let mut tables = Tables::new(Layout::BySlot(any_slot), 1);
     assert!(!remove(&mut tables, b"x") && tables.take_slot(0).is_none());
+    assert_eq!(tables.memory(), 0);
+    tables.allocate_groups();
     assert_eq!(tables.memory(), GROUPS * size_of_val(&tables.groups[0]));
     // A group keeps its headers once it has had a key.
     for group in &mut tables.groups {

@@ -173,6 +173,7 @@ fn run_all(protocol: Protocol, start: fn() -> Deployment, exceptions: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs the time of the nightly job"]
 fn the_endpoint_of_a_replica_matches_in_resp2() {
     run_all(Protocol::Resp2, start_group, &["endpoint.txt"]);
 }

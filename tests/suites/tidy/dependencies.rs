@@ -50,7 +50,7 @@ const DEPENDENCIES: &[Dependency] = &[
             "node/endpoint/src/",
             "node/forwarding/src/wire.rs",
             "node/src/actors/connection/outbox.rs",
-            "node/src/actors/endpoint/router.rs",
+            "node/src/actors/endpoint/router/mod.rs",
             "node/src/actors/owner/",
             "bin/admin/src/store/",
             "node/src/actors/bus/",
@@ -132,7 +132,7 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "sha2",
         &[
-            "node/src/actors/endpoint/router.rs",
+            "node/src/actors/endpoint/router/mod.rs",
             "bin/admin/src/",
             "node/src/actors/bus/",
             "node/catalog/src/params/password.rs",

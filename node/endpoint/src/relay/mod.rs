@@ -222,7 +222,7 @@ impl Relay {
             self.phase = Phase::Closed;
         } else if let Err(error) = self.backlog.refill(&limits) {
             Reply::new(&mut self.output.tail, Version::Resp2).error(&error.text());
-            self.phase = Phase::Closed;
+            (self.phase, self.presence.is_spreading) = (Phase::Closed, false);
         }
         !self.backlog.is_empty()
     }

@@ -4,7 +4,7 @@
 //! the port and its links to the owners, and accepts `UseBus` and `Drain`. If it stops, the process exits.
 //!
 //! ```text
-//!   client ◀─▶ connection.rs (a Relay) ◀─▶ router.rs ◀─▶ links.rs ◀─▶ OwnerActor, on this node or another
+//!   client ◀─▶ connection.rs (a Relay) ◀─▶ router/ ◀─▶ links.rs ◀─▶ OwnerActor, on this node or another
 //!                                           └─────▶ foreign.rs ◀─▶ the Redis or Valkey source of a standby
 //! ```
 

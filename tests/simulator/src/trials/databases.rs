@@ -2,7 +2,7 @@
 
 use super::host::Host;
 use super::keys::{HOME, Key, request};
-use super::operations::Operation;
+use super::operations::{Operation, has_aof, is_replicated};
 use super::reshapes::{self, MIGRATION};
 use super::trial::{Done, OTHER_DB, SHARDED_DB, Trial};
 use almandine_tests::resp::Value;
@@ -13,11 +13,9 @@ const EMPTY_DB: usize = 2;
 /// A database with keys must stay sharded, and an empty one must become whole.
 pub(super) const KIND_CHANGE: Operation = Operation {
     name: "database-kind",
+    applies: |setting| is_replicated(setting) && has_aof(setting),
     run: |trial| {
-        // Without files, a power loss empties the database.
-        if trial.setting.keeps_saved(trial.fault) {
-            request_whole(trial, SHARDED_DB)?;
-        }
+        request_whole(trial, SHARDED_DB)?;
         make_second_whole(trial)
     },
     finish: |trial| {
@@ -39,6 +37,18 @@ pub(super) fn form(trial: &mut Trial, nodes: &[(&'static str, &str)], shards: us
     trial.other_dbs = DATABASES;
     request_whole(trial, OTHER_DB)?;
     await_homes(trial, &format!("{OTHER_DB}={HOME}"))
+}
+
+/// Only the settings with an AOF get databases, so that clusters without them stay covered.
+pub(super) fn form_for_setting(
+    trial: &mut Trial,
+    nodes: &[(&'static str, &str)],
+    shards: usize,
+) -> Done {
+    match has_aof(trial.setting) {
+        true => form(trial, nodes, shards),
+        false => reshapes::form(trial, nodes, shards, &[]),
+    }
 }
 
 fn make_second_whole(trial: &mut Trial) -> Done {

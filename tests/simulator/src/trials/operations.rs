@@ -119,7 +119,7 @@ fn always(_: Setting) -> bool {
     true
 }
 
-fn has_aof(setting: Setting) -> bool {
+pub(super) fn has_aof(setting: Setting) -> bool {
     setting.persistence == Persistence::Aof
 }
 

@@ -157,7 +157,7 @@ fn empty_spare(trial: &mut Trial) -> Done {
 }
 
 fn start(trial: &mut Trial, nodes: &[(&'static str, &str)], shards: usize) -> Done {
-    databases::form(trial, nodes, shards)?;
+    databases::form_for_setting(trial, nodes, shards)?;
     trial.store_saved_keys()?;
     trial.start_writer();
     Ok(())

@@ -170,11 +170,26 @@ impl SlotTransfers {
         }
         let (dbs, strays) = (&mut core.keyspace.dbs, &mut self.strays);
         if is_first {
-            let all = empties_spare.then(SlotSet::full);
-            let slots = all.as_ref().unwrap_or(&strays.slots).iter().map(u16::from);
-            let slots = Vec::from_iter(slots.filter(|&slot| dbs.count_in_slot(slot) > 0));
+            let mut slots = strays.slots.clone();
+            if empties_spare {
+                slots.extend(
+                    SlotSet::full()
+                        .iter()
+                        .filter(|&slot| dbs.count_in_slot(slot.into()) > 0),
+                );
+            }
+            let slots = Vec::from_iter(slots.iter().map(u16::from));
+            let mut keys = DatasetExport::new(dbs, &slots);
+            // Otherwise their SELECTs alone would make a file. The count of a hidden slot is 0.
+            for (number, db) in dbs.iter().enumerate().filter(|it| !it.1.is_empty()) {
+                if db.tables.visible_len() == db.len()
+                    && slots.iter().all(|&it| db.tables.count_in_slot(it) == 0)
+                {
+                    keys.skip(number);
+                }
+            }
             strays.export = Some(StrayExport {
-                keys: DatasetExport::new(dbs, &slots),
+                keys,
                 flushes: dbs.generation(),
                 empties_spare,
             });

@@ -86,7 +86,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "7e8c3af5ef08f14669ac92d8df1dcd184c26e5dbe384fe4af71948b677a410b5"
+    almandine/pod-checksum: "009962b4151aec66b9d8c33208356edb135c2eb742e247cbf127a39eaf3e15b0"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6

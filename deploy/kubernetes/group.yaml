@@ -87,7 +87,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "fb84e9e5a360b7f26845f8dfab39821b9b815f42fa4d1d92eda8d8794089cadc"
+    almandine/pod-checksum: "6b89b8b6651a552bb50f0e36697c2db90ea99890b78713073cb763849cc82dae"
 spec:
   serviceName: almandine-nodes
   replicas: 3

@@ -3,11 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use protobuf::Message as _;
-use raft::eraftpb::{ConfChangeType, ConfState, Entry, EntryType, HardState, Message};
+use raft::eraftpb::{ConfChangeType, ConfState, Entry, EntryType, HardState};
 
 use super::state::{Membership, Proposal, Request, RequestResult, State, Warrant, decode, encode};
-use super::{Engine, Log, read_membership};
+use super::{Engine, Log, nesting, read_membership};
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::switches::{Rule, test_disables};
@@ -64,7 +63,7 @@ fn entry_version(entry: &Entry) -> Option<ClusterVersion> {
 /// Returns the version that a node needs to read the entries or the snapshot in an encoded Raft message.
 pub(crate) fn message_version(bytes: &[u8]) -> ClusterVersion {
     // No release can read a malformed message.
-    let message = Message::parse_from_bytes(bytes).unwrap_or_default();
+    let message = nesting::parse_message(bytes).unwrap_or_default();
     let snapshot = State::from_bytes(message.get_snapshot().get_data());
     let version = snapshot.map_or(ClusterVersion::BASE, |state| state.topology.version());
     let entries = message.get_entries().iter();

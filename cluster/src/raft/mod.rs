@@ -12,6 +12,7 @@
 
 mod generation;
 mod log;
+mod nesting;
 mod rank;
 pub(crate) mod state;
 mod validation;
@@ -285,8 +286,7 @@ impl Engine {
 
     /// Returns the sender that an encoded message claims.
     pub(crate) fn sender(bytes: &[u8]) -> Option<RaftId> {
-        let message = Message::parse_from_bytes(bytes).ok()?;
-        Some(message.from)
+        Some(nesting::parse_message(bytes)?.from)
     }
 
     pub(crate) fn to_bytes(message: &Message) -> Vec<u8> {
@@ -297,8 +297,8 @@ impl Engine {
 
     /// Validates and processes a peer's Raft message.
     pub(crate) fn step(&mut self, bytes: &[u8]) -> Result<(), InvalidMessage> {
-        let message = Message::parse_from_bytes(bytes);
-        let message = message.map_err(|_| InvalidMessage::Malformed("invalid protobuf"))?;
+        let message = nesting::parse_message(bytes);
+        let message = message.ok_or(InvalidMessage::Malformed("invalid protobuf"))?;
         validation::check(&message, self.id, self.node.raft.raft_log.last_index())?;
         let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
         if is_snapshot && State::from_bytes(message.get_snapshot().get_data()).is_err() {
@@ -509,7 +509,7 @@ fn split_messages(ready: &mut Ready, is_new_term: bool) -> (Vec<Message>, Vec<Me
 
 /// Decodes a membership entry. Returns `None` if this release cannot read it.
 fn read_membership(data: &[u8]) -> Option<(ConfChangeV2, ConfChangeSingle, Membership)> {
-    let change = ConfChangeV2::parse_from_bytes(data).ok()?;
+    let change = nesting::parse_conf_change(data)?;
     let membership = decode(change.get_context()).ok()?;
     match change.get_changes() {
         [single] => {

@@ -3,7 +3,6 @@
 
 mod dependencies;
 mod folders;
-mod sizes;
 mod words;
 
 use std::collections::BTreeSet;

@@ -152,6 +152,7 @@ fn run(config: StartupConfig) -> ExitCode {
         startup::warn_of_memory_limits(&node.params());
         let tier = startup::create_tier(&node.params(), node.params().tier_dir.as_ref())?;
         let node = Arc::new(node.with_process(context).with_tier(tier));
+        let _audit = logging::audit::AuditWriter::start(&node)?;
         serve(node, membership, signal_log, (&pid_file, daemon))
     });
     result.unwrap_or_else(|reason| fatal(&reason, ExitCode::from(CANNOT_SERVE)))

@@ -46,13 +46,15 @@ pub enum DefectKind {
     Source,
     /// An address that clients are given for the node does not reach it.
     Address,
+    /// The node refuses all tokens, or loses audit records.
+    Security,
     /// Reported by a later release.
     #[serde(other)]
     Unknown,
 }
 
 impl DefectKind {
-    pub const KNOWN: [DefectKind; 16] = [
+    pub const KNOWN: [DefectKind; 17] = [
         DefectKind::Replication,
         DefectKind::Bus,
         DefectKind::Directory,
@@ -69,6 +71,7 @@ impl DefectKind {
         DefectKind::Successor,
         DefectKind::Source,
         DefectKind::Address,
+        DefectKind::Security,
     ];
 
     /// Returns the name in INFO and in metrics.
@@ -90,6 +93,7 @@ impl DefectKind {
             DefectKind::Successor => "successor",
             DefectKind::Source => "source",
             DefectKind::Address => "address",
+            DefectKind::Security => "security",
             DefectKind::Unknown => "unknown",
         }
     }
@@ -122,7 +126,7 @@ impl DefectKind {
                 "Compare ACL LIST on the two nodes, or share the users with CLUSTER SETTINGS."
             }
             DefectKind::Parameters => {
-                "Give both nodes the same value; CLUSTER SETTINGS CONFIG SET changes all nodes at once."
+                "Give both nodes the same value; CLUSTER SETTINGS CONFIG SET changes all nodes at once, unless the parameter needs a restart."
             }
             DefectKind::Functions => {
                 "Wait if the replica lags. Otherwise compare FUNCTION LIST, and repeat FUNCTION LOAD REPLACE on the primary."
@@ -143,6 +147,7 @@ impl DefectKind {
             DefectKind::Address => {
                 "Check the cluster-announce-* parameters and the load balancer. If only clients can reach the address, set cluster-check-client-address no."
             }
+            DefectKind::Security => "The node's log has the cause.",
             DefectKind::Unknown => "Use the newest release of this program for advice.",
         }
     }

@@ -40,6 +40,20 @@ pub enum Event {
     Pause { node: String, took_ms: u64 },
     /// The role of the whole deployment has changed.
     Site { role: SiteRole, cause: SiteCause },
+    /// A client has requested a switchover or a promotion.
+    Order(Author),
+    /// A client has requested a change of parameters or users.
+    Setting(Author),
+}
+
+/// A request, and the client that sent it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Author {
+    pub node: String,
+    pub user: String,
+    pub client: String,
+    /// Without values and rules, which the readers of the history may have no right to see.
+    pub command: String,
 }
 
 impl Incident {
@@ -103,6 +117,11 @@ impl fmt::Display for Event {
                 (SiteCause::Promote, _) => "An operator promoted this site",
                 (SiteCause::Detach, _) => "The pairing with the other site was ended",
             }),
+            Event::Order(it) | Event::Setting(it) => write!(
+                f,
+                "User {} at {} requested {} on {}",
+                it.user, it.client, it.command, it.node
+            ),
             Event::Pause { node, took_ms } => write!(
                 f,
                 "{node} did not run for {took_ms} ms: it was suspended, or its host was overloaded"

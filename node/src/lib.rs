@@ -33,7 +33,7 @@ use crate::actors::listener::Sockets;
 use crate::actors::node::NodeActor;
 use crate::actors::node::transport::Transport;
 use crate::actors::task;
-use crate::actors::{http, sentinel};
+use crate::actors::{http, sentinel, token};
 
 /// Creates the node. Cluster-wide settings override `params` and `users`.
 pub fn build_node(
@@ -82,6 +82,7 @@ pub fn run<S: Future<Output = ()> + 'static>(
         node.params().port,
     );
     load_certificates(&node)?;
+    let token_source = load_token_keys(&node)?;
     let transport = Transport::choose(&node.params())?;
     node.uses_io_uring
         .store(transport.is_io_uring(), Ordering::Relaxed);
@@ -93,7 +94,7 @@ pub fn run<S: Future<Output = ()> + 'static>(
     let runner = System::new();
     runner.block_on(async move {
         let signals = signals();
-        NodeActor::new(node, (sockets, http), membership, transport).start();
+        NodeActor::new(node, (sockets, http), membership, token_source, transport).start();
         task::spawn(signals);
     });
     Ok(match runner.run_with_code() {
@@ -123,4 +124,18 @@ pub fn load_certificates(node: &Node) -> Result<(), String> {
     let credentials = credentials.map_err(|reason| format!("Failed to configure TLS. {reason}"))?;
     node.tls.replace(credentials);
     Ok(())
+}
+
+/// Loads the token issuer's keys as far as they are in a file, and returns where later ones come from.
+///
+/// # Errors
+/// Fails if a file is unreadable or invalid.
+pub fn load_token_keys(node: &Node) -> Result<Option<token::Source>, String> {
+    let params = node.params();
+    if !params.accepts_tokens() {
+        return Ok(None);
+    }
+    let (source, keys) = token::Source::open(&params)?;
+    node.tokens.replace_keys(keys);
+    Ok(Some(source))
 }

@@ -45,6 +45,7 @@ mod rdb;
 mod renamed_commands;
 mod replication;
 mod search_frameworks;
+mod security;
 mod sentinel;
 mod standby;
 mod successors;

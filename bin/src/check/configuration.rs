@@ -65,6 +65,7 @@ pub(super) fn check(subject: &Path, config: StartupConfig, scope: Scope) -> Resu
     let parts = parts.join(", ");
     let node = almandine_node::build_node(params, users, seed, membership);
     almandine_node::load_certificates(&node)?;
+    almandine_node::load_token_keys(&node)?;
     Ok(match scope == Scope::Dataset {
         true => format!("{parts}, dataset with {}", data::load(subject, node)?),
         false => format!("{parts} (dataset not checked)"),
@@ -105,14 +106,14 @@ fn check_addresses(params: &Params) -> Result<(), String> {
 
 /// Checks that this user may write where startup does.
 fn check_permissions(params: &Params) -> Result<(), String> {
-    if !params.logfile.is_empty() {
-        let path = Path::new(&params.logfile);
-        let result = match path.is_dir() {
-            true => Err(io::ErrorKind::IsADirectory.into()),
-            false => may_write(path),
-        };
-        result.map_err(|error| startup::log_file_error(params, &error))?;
-    }
+    let may_append = |path: &str| match path {
+        "" => Ok(()),
+        _ if Path::new(path).is_dir() => Err(io::ErrorKind::IsADirectory.into()),
+        _ => may_write(Path::new(path)),
+    };
+    may_append(&params.logfile).map_err(|error| startup::log_file_error(params, &error))?;
+    may_append(&params.audit_log)
+        .map_err(|error| crate::logging::audit::file_error(params, &error))?;
     let dir = Path::new(&params.dir);
     let state_dir = params.runs_raft().then(|| dir.to_owned());
     let aof_dir = params.appendonly.then(|| dir.join(&params.appenddirname));

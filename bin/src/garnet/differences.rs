@@ -14,6 +14,7 @@ pub(crate) fn warnings(settings: &Settings, params: &Params) -> Vec<String> {
     let differences = storage(settings, params)
         .into_iter()
         .chain(access(settings, params))
+        .chain(entra_id(settings))
         .chain(file_keys(settings, params));
     let differences = differences
         .filter(|(_, applies, _)| *applies)
@@ -82,9 +83,25 @@ fn storage(settings: &Settings, params: &Params) -> Vec<Difference> {
     ]
 }
 
+fn entra_id(settings: &Settings) -> [Difference; 2] {
+    let is_entra_id = settings.is("auth", "AclWithAad");
+    [
+        (
+            "auth",
+            is_entra_id && !settings.is_on("aad-validate-acl-username"),
+            "admits a token only as the user that its oid or one of its groups names, whereas Garnet would admit it as any user. Give other users the rule token:appid=ID",
+        ),
+        (
+            "aad-issuers",
+            !is_entra_id && settings.flag("aad-issuers").is_some(),
+            "has no effect without --auth AclWithAad",
+        ),
+    ]
+}
+
 fn access(settings: &Settings, params: &Params) -> Vec<Difference> {
     let has = |name| settings.flag(name).is_some();
-    let is_acl = settings.is("auth", "ACL");
+    let is_acl = settings.uses_acl();
     let is_relative = |name| {
         has("checkpointdir")
             && settings

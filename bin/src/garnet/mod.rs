@@ -23,6 +23,11 @@ use crate::cli::multi_value_flag;
 
 /// The flags that are neither parameter aliases nor ignored.
 const TRANSLATED: &[&str] = &[
+    "aad-audiences",
+    "aad-authority",
+    "aad-authorized-app-ids",
+    "aad-issuers",
+    "aad-validate-acl-username",
     "aof-commit-wait",
     "auth",
     "checkpoint-freq",

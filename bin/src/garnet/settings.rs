@@ -119,6 +119,10 @@ impl Settings {
             .is_some_and(|value| value.eq_ignore_ascii_case(keyword))
     }
 
+    pub(super) fn uses_acl(&self) -> bool {
+        self.is("auth", "ACL") || self.is("auth", "AclWithAad")
+    }
+
     /// Returns the value of a boolean, if it is given.
     pub(super) fn switch(&self, name: &str) -> Result<Option<bool>, SettingError> {
         match self.get(name).map(|value| yes_or_no(OsStr::new(value))) {

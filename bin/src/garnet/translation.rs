@@ -64,10 +64,49 @@ impl<'a> Translation<'a> {
         }
         self.apply_storage()?;
         self.apply_cluster()?;
-        if self.given("auth").is_some() && self.settings.is("auth", "ACL") {
+        if self.given("auth").is_some() && self.settings.uses_acl() {
             self.set("auth", "acl-implicit-access", "yes")?;
         }
+        if self.given("auth").is_some() && self.settings.is("auth", "AclWithAad") {
+            self.apply_entra_id()?;
+        }
         Ok(())
+    }
+
+    /// Garnet checks no password in this mode, and its users need no rule for tokens.
+    fn apply_entra_id(&mut self) -> Outcome {
+        const AUTHORITY: &str = "https://login.microsoftonline.com";
+        let settings = self.settings;
+        let list = |name| match settings.get(name) {
+            Some(list) if !list.is_empty() => Ok(list.replace(',', " ")),
+            _ => Err(settings.error("auth", format!("AclWithAad needs --{name}"))),
+        };
+        let mut parameters = vec![
+            ("acl-token-only", "yes".to_owned()),
+            ("token-issuer", list("aad-issuers")?),
+            ("token-audience", list("aad-audiences")?),
+            ("token-user-claim", "oid groups".to_owned()),
+        ];
+        if settings.switch("aad-validate-acl-username")? != Some(true) {
+            // Only the token of a listed application that has proved its identity, and acts for no user.
+            let applications = list("aad-authorized-app-ids")?;
+            let ids = applications
+                .split_whitespace()
+                .map(|id| format!("appid={id} "));
+            let claims = String::from_iter(ids) + "appidacr=1 appidacr=2 scp=";
+            parameters.push(("token-required-claims", claims));
+        }
+        if !settings.overrides("token-keys-file") {
+            let authority = settings.get("aad-authority").unwrap_or(AUTHORITY);
+            let url = format!(
+                "{}/common/.well-known/openid-configuration",
+                authority.trim_end_matches('/')
+            );
+            parameters.push(("token-discovery-url", url));
+        }
+        parameters.retain(|(param, _)| !settings.overrides(param));
+        let mut parameters = parameters.into_iter();
+        parameters.try_for_each(|(param, value)| self.set("auth", param, value))
     }
 
     /// Translates the value of a parameter's flag, if only Garnet would accept it.
@@ -81,7 +120,7 @@ impl<'a> Translation<'a> {
             "dir" if is_from("checkpointdir") => {
                 Replacement::Path(self.directory("checkpointdir", Path::new(word))?)
             }
-            "aclfile" if is_from("acl-file") && self.settings.is("auth", "ACL") => {
+            "aclfile" if is_from("acl-file") && self.settings.uses_acl() => {
                 Replacement::Path(self.absolute("acl-file", Path::new(word))?)
             }
             "maxclients" if is_from("network-connection-limit") && word == "-1" => {
@@ -204,7 +243,7 @@ impl<'a> Translation<'a> {
         if let Some(password) = self.given("password") {
             self.set("password", "requirepass", password)?;
         }
-        if settings.is("auth", "ACL") {
+        if settings.uses_acl() {
             self.set_path("acl-file", "aclfile")?;
         }
         Ok(())
@@ -328,7 +367,10 @@ pub(crate) fn reconcile(settings: &Settings, params: &mut Params, accounts: &[Ac
     let is_implied = |param| settings.has_file() && !settings.overrides(param);
     // Protected mode also guards the cluster bus.
     if is_implied("protected-mode")
-        && (has_password || !params.aclfile.is_empty() || !accounts.is_empty())
+        && (has_password
+            || params.acl_token_only
+            || !params.aclfile.is_empty()
+            || !accounts.is_empty())
     {
         params.protected_mode = true;
     }
@@ -400,11 +442,11 @@ fn check(settings: &Settings) -> Outcome {
         }
     }
     match settings.get("auth").map(str::to_ascii_lowercase).as_deref() {
-        None | Some("" | "noauth" | "password" | "acl") => Ok(()),
+        None | Some("" | "noauth" | "password" | "acl" | "aclwithaad") => Ok(()),
         Some(mode) => Err(settings.error(
             "auth",
             format!(
-                "'{}' is not supported, only NoAuth, Password and ACL are",
+                "'{}' is not supported, only NoAuth, Password, ACL and AclWithAad are",
                 mode.escape_debug()
             ),
         )),

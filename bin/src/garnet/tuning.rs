@@ -48,11 +48,7 @@ const GROUPS: &[(&str, &str)] = &[
          server-certificate-required certificate-revocation-check-mode issuer-certificate-path \
          tls-handshake-timeout",
     ),
-    (
-        "there are no custom commands, and no logins through Entra ID",
-        "acl-strict-custom-commands aad-authority aad-audiences aad-issuers aad-authorized-app-ids \
-         aad-validate-acl-username",
-    ),
+    ("there are no custom commands", "acl-strict-custom-commands"),
     (
         "Lua scripting is always enabled; see --busy-reply-threshold",
         "lua-transaction-mode lua-memory-management-mode lua-script-memory-limit lua-script-timeout \

@@ -1,5 +1,6 @@
 //! Logging to stdout or a file, and optionally to syslog, with a level that can change at runtime.
 
+pub(crate) mod audit;
 mod logfmt;
 mod syslog;
 
@@ -75,7 +76,10 @@ impl Log {
             LogFormat::Logfmt => lines.event_format(Logfmt).boxed(),
             LogFormat::Json => lines.json().flatten_event(true).with_target(true).boxed(),
         };
-        let (syslog, warning) = Syslog::open(params);
+        let (syslog, warning) = match params.syslog_enabled {
+            true => Syslog::open(params, syslog::MESSAGE_MAX),
+            false => (None, None),
+        };
         tracing_subscriber::registry()
             .with(filter)
             .with(lines)

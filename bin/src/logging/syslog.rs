@@ -15,7 +15,7 @@ use tracing_subscriber::layer::Context;
 use super::escaped;
 
 /// Longer messages are truncated. RFC 5424 recommends that receivers accept this many bytes.
-const MESSAGE_MAX: usize = 2048;
+pub(super) const MESSAGE_MAX: usize = 2048;
 /// Facility codes.
 const USER: u8 = 1;
 const LOCAL0: u8 = 16;
@@ -26,16 +26,14 @@ pub(super) struct Syslog {
     facility: u8,
     /// `ident[pid]`.
     tag: String,
+    message_max: usize,
     /// Number of undelivered messages that have not been reported.
     dropped: AtomicU64,
 }
 
 impl Syslog {
-    /// Opens the socket if `syslog-enabled` is set. Also returns a warning if syslog is unreachable.
-    pub(super) fn open(params: &Params) -> (Option<Self>, Option<String>) {
-        if !params.syslog_enabled {
-            return (None, None);
-        }
+    /// Opens the socket for messages of up to `message_max` bytes. Also returns a warning if syslog is unreachable.
+    pub(super) fn open(params: &Params, message_max: usize) -> (Option<Self>, Option<String>) {
         let path = Path::new(match params.syslog_socket.as_str() {
             "" => SYSLOG_SOCKET,
             path => path,
@@ -52,13 +50,14 @@ impl Syslog {
                 _ => USER,
             },
             tag: format!("{}[{}]", params.syslog_ident, std::process::id()),
+            message_max,
             dropped: AtomicU64::new(0),
         };
         (Some(syslog), path.metadata().err().map(warning))
     }
 
     /// Sends one datagram. The daemon adds the time and the host name.
-    fn send(&self, level: Level, text: &str) -> io::Result<()> {
+    pub(super) fn send(&self, level: Level, text: &str) -> io::Result<()> {
         let severity = match level {
             Level::ERROR => 3,
             Level::WARN => 4,
@@ -71,7 +70,7 @@ impl Syslog {
             message = String::from_utf8_lossy(&escaped).into_owned();
         }
         self.socket
-            .send(&message[..message.floor_char_boundary(MESSAGE_MAX)])
+            .send(&message[..message.floor_char_boundary(self.message_max)])
     }
 
     fn report_dropped(&self) {

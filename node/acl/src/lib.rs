@@ -33,6 +33,7 @@ mod shared;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod token_rule;
 mod user;
 
 pub use accounts::Accounts;
@@ -45,6 +46,7 @@ use rules::join_selectors;
 pub use rules::{Defaults, RuleError};
 pub use selector::{RuleFormat, Selector};
 pub use snapshot::{AclSnapshot, ChangeError};
+pub use token_rule::TokenRule;
 pub use user::User;
 
 /// The user of connections that have not authenticated.

@@ -9,6 +9,7 @@ use almandine_catalog::params::{Params, PasswordHash, sha256_hex};
 use super::role::Role;
 use super::rules::{has_blanks, implied_by, redact_passwords};
 use super::selector::RuleFormat;
+use super::token_rule::BY_NAME;
 use super::user::User;
 use super::{DEFAULT_USER, Defaults, RuleError, join_selectors};
 
@@ -18,6 +19,8 @@ pub struct AclSnapshot {
     users: BTreeMap<Vec<u8>, Arc<User>>,
     roles: BTreeMap<Vec<u8>, Arc<Role>>,
     next_serial: u64,
+    /// `acl-token-only`.
+    is_token_only: bool,
 }
 
 /// An error from ACL SETUSER or ACL SETROLE.
@@ -39,6 +42,7 @@ impl AclSnapshot {
             users: BTreeMap::new(),
             roles: BTreeMap::new(),
             next_serial: 0,
+            is_token_only: params.acl_token_only,
         };
         let mut user = acl.new_user(DEFAULT_USER, defaults);
         for rule in [b"on".as_slice(), b"allkeys", b"allchannels", b"allcommands"] {
@@ -62,6 +66,9 @@ impl AclSnapshot {
     /// Fails if the user has a role that does not exist.
     pub(super) fn insert_user(&mut self, mut user: User) -> Result<(), RuleError> {
         user.resolve_roles(&self.roles)?;
+        if self.is_token_only {
+            apply_generated(&mut user, ["resetpass", BY_NAME]);
+        }
         self.users.insert(user.name.clone(), Arc::new(user));
         Ok(())
     }
@@ -74,6 +81,12 @@ impl AclSnapshot {
     pub fn current_version_of(&self, user: &User) -> Option<&Arc<User>> {
         self.user(&user.name)
             .filter(|existing| existing.serial == user.serial)
+    }
+
+    /// Returns the first enabled user among the names in a certificate.
+    pub fn first_enabled(&self, names: &[String]) -> Option<Arc<User>> {
+        let mut users = names.iter().filter_map(|name| self.user(name.as_bytes()));
+        users.find(|user| user.is_enabled).cloned()
     }
 
     /// Iterates over the users in name order.
@@ -119,7 +132,11 @@ impl AclSnapshot {
 
     /// Applies a change of `requirepass-accepted` alone. The other passwords stay, because they may come from ACL rules.
     pub fn replace_accepted_password(&mut self, before: &Params, after: &Params) {
-        let Some(user) = self.users.get_mut(DEFAULT_USER).filter(|it| !it.is_nopass) else {
+        let Some(user) = self
+            .users
+            .get_mut(DEFAULT_USER)
+            .filter(|it| !it.is_nopass && !self.is_token_only)
+        else {
             return;
         };
         let defaults = Defaults::from_params(after, user.commands());
@@ -137,7 +154,9 @@ impl AclSnapshot {
 
     /// Replaces the default user's passwords with those of `params`, or with `nopass`.
     pub fn set_default_password(&mut self, params: &Params) {
-        if let Some(user) = self.users.get_mut(DEFAULT_USER) {
+        if !self.is_token_only
+            && let Some(user) = self.users.get_mut(DEFAULT_USER)
+        {
             set_password(Arc::make_mut(user), params);
         }
     }
@@ -259,14 +278,21 @@ fn set_password(user: &mut User, params: &Params) {
         Some(hash) => format!("#{hash}"),
         None => "nopass".to_owned(),
     };
+    apply_generated(
+        user,
+        ["resetpass", &rule].into_iter().chain(accepted.as_deref()),
+    );
+}
+
+fn apply_generated<'a>(user: &mut User, rules: impl IntoIterator<Item = &'a str>) {
     let defaults = Defaults {
         commands: user.commands(),
         all_channels: false,
         implicit_access: false,
     };
-    for rule in ["resetpass", &rule].into_iter().chain(accepted.as_deref()) {
+    for rule in rules {
         let applied = user.apply(rule.as_bytes(), defaults);
-        debug_assert!(applied.is_ok(), "generated password rules are valid");
+        debug_assert!(applied.is_ok(), "generated login rules are valid");
     }
 }
 

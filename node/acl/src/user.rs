@@ -11,6 +11,7 @@ use super::decisions::Decisions;
 use super::keys::Permissions;
 use super::role::{self, Role, write_selectors};
 use super::selector::{RuleFormat, Selector};
+use super::token_rule::TokenRule;
 use super::{Defaults, RuleError};
 
 #[derive(Debug, Clone)]
@@ -24,6 +25,8 @@ pub struct User {
     /// Kept only to be written back to files: RESTORE payloads are always validated.
     skips_sanitizing: bool,
     passwords: Vec<PasswordHash>,
+    /// A token logs in if it satisfies one of these.
+    token_rules: Vec<TokenRule>,
     /// The root selector, followed by those given in parentheses.
     pub selectors: Vec<Arc<Selector>>,
     /// Names of roles.
@@ -45,6 +48,7 @@ impl User {
             is_nopass: false,
             skips_sanitizing: false,
             passwords: Vec::new(),
+            token_rules: Vec::new(),
             selectors: vec![Arc::new(Selector::new(defaults))],
             roles: Vec::new(),
             effective_selectors: Vec::new(),
@@ -71,6 +75,13 @@ impl User {
             b"skip-sanitize-payload" => self.skips_sanitizing = true,
             b"sanitize-payload" => self.skips_sanitizing = false,
             b"resetroles" => self.roles.clear(),
+            b"resettoken" => self.token_rules.clear(),
+            b"token" | [b't', b'o', b'k', b'e', b'n', b':', ..] => {
+                let rule = TokenRule::parse(rule)?;
+                if !self.token_rules.contains(&rule) {
+                    self.token_rules.push(rule);
+                }
+            }
             b"reset" => *self = User::new(&self.name, self.serial, defaults),
             [b'r', b'o', b'l', b'e', b'=', ..] => {
                 let names = rule[5..].split(|byte| *byte == b',');
@@ -139,11 +150,12 @@ impl User {
     }
 
     /// Describes each way to log in as this user, with the permissions that it gives. They are in the order of
-    /// [`User::passwords`].
+    /// [`User::passwords`], followed by the token rules.
     pub(super) fn login_lines(&self) -> Vec<Vec<u8>> {
-        let line = |passwords| {
+        let line = |passwords, token_rules| {
             let user = User {
                 passwords,
+                token_rules,
                 selectors: Selector::portable(&self.effective_selectors),
                 roles: Vec::new(),
                 skips_sanitizing: false,
@@ -153,8 +165,13 @@ impl User {
         };
         match (self.is_enabled, self.is_nopass) {
             (false, _) => Vec::new(),
-            (true, true) => vec![line(Vec::new())],
-            (true, false) => self.passwords.iter().map(|it| line(vec![*it])).collect(),
+            (true, true) => vec![line(Vec::new(), Vec::new())],
+            (true, false) => {
+                let passwords = self.passwords.iter().map(|it| line(vec![*it], Vec::new()));
+                let rules = self.token_rules.iter().cloned();
+                let tokens = rules.map(|it| line(Vec::new(), vec![it]));
+                passwords.chain(tokens).collect()
+            }
         }
     }
 
@@ -209,6 +226,14 @@ impl User {
         &self.passwords
     }
 
+    pub fn token_rules(&self) -> &[TokenRule] {
+        &self.token_rules
+    }
+
+    pub fn has_token_rule(&self, text: &str) -> bool {
+        self.token_rules.iter().any(|rule| rule.text() == text)
+    }
+
     /// Formats the user as `user name rule...`.
     pub fn line(&self, format: RuleFormat) -> Vec<u8> {
         let mut line = [b"user ", self.name.as_slice()].concat();
@@ -218,6 +243,10 @@ impl User {
         }
         for hash in &self.passwords {
             line.extend(format!(" #{hash}").into_bytes());
+        }
+        for rule in &self.token_rules {
+            line.push(b' ');
+            line.extend_from_slice(rule.text().as_bytes());
         }
         if !self.roles.is_empty() {
             line.extend_from_slice(b" role=");

@@ -63,6 +63,10 @@ impl Session {
         &self.options
     }
 
+    pub(crate) fn credentials(&self) -> &Credentials {
+        &self.credentials
+    }
+
     pub(crate) fn revision(&self) -> Revision {
         self.revision
     }

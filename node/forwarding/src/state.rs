@@ -46,6 +46,7 @@ pub struct Options {
 
 /// Every owner checks these against its own users.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "SentCredentials", into = "SentCredentials")]
 pub enum Credentials {
     /// The user that the client's certificate names, or else the default user.
     #[default]
@@ -56,6 +57,72 @@ pub enum Credentials {
         user: Vec<u8>,
         sha256: String,
     },
+    Token {
+        user: Vec<u8>,
+        login: TokenLogin,
+    },
+}
+
+/// What a node has verified about a client's token. The token itself is not kept.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TokenLogin {
+    /// Unix time.
+    pub expires_ms: i64,
+    /// The ACL rule that the token satisfies. It has no space.
+    pub rule: String,
+    /// The claim `sub`.
+    pub subject: String,
+}
+
+/// A token travels as a password hash that is not hexadecimal. An entry node of an earlier release thus passes it on, and
+/// such an owner refuses the one session instead of the whole link.
+#[derive(Serialize, Deserialize)]
+enum SentCredentials {
+    Initial,
+    Anonymous,
+    Password { user: Vec<u8>, sha256: String },
+}
+
+impl From<Credentials> for SentCredentials {
+    fn from(credentials: Credentials) -> Self {
+        match credentials {
+            Credentials::Initial => Self::Initial,
+            Credentials::Anonymous => Self::Anonymous,
+            Credentials::Password { user, sha256 } => Self::Password { user, sha256 },
+            Credentials::Token { user, login: it } => {
+                let sha256 = format!("{} {} {}", it.rule, it.expires_ms, it.subject);
+                Self::Password { user, sha256 }
+            }
+        }
+    }
+}
+
+impl From<SentCredentials> for Credentials {
+    fn from(sent: SentCredentials) -> Self {
+        let token = |text: &str| {
+            let mut words = text.splitn(3, ' ');
+            Some(TokenLogin {
+                rule: words.next()?.to_owned(),
+                expires_ms: words.next()?.parse().ok()?,
+                subject: words.next()?.to_owned(),
+            })
+        };
+        match sent {
+            SentCredentials::Initial => Self::Initial,
+            SentCredentials::Anonymous => Self::Anonymous,
+            SentCredentials::Password { user, sha256 } => match token(&sha256) {
+                Some(login) => Self::Token { user, login },
+                None => Self::Password { user, sha256 },
+            },
+        }
+    }
+}
+
+impl Credentials {
+    /// Whether they are a token that has expired by the Unix time `now_ms`.
+    pub fn have_expired(&self, now_ms: i64) -> bool {
+        matches!(self, Credentials::Token { login, .. } if login.expires_ms <= now_ms)
+    }
 }
 
 /// The options of CLIENT TRACKING.

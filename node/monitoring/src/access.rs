@@ -1,10 +1,13 @@
 //! HTTP access control. Health checks are public. Metrics and the console require permission to run INFO and
 //! SLOWLOG GET, whose data they expose.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
-use almandine_acl::{AclSnapshot, DEFAULT_USER, User};
-use almandine_catalog::params::Params;
+use almandine_acl::{DEFAULT_USER, User};
+use almandine_audit::{Event, Outcome, Record, Via, text};
+use almandine_catalog::params::{Params, PasswordHash};
+use almandine_engine::node::Node;
+use almandine_engine::node::login::Presented;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
@@ -21,34 +24,101 @@ pub enum Access {
 /// Commands that a user must be allowed to run to get access.
 const REQUIRED_COMMANDS: [&[&[u8]]; 2] = [&[b"info"], &[b"slowlog", b"get"]];
 
-/// Authorizes a request. `credentials` is the Authorization header; an empty username means the default user.
-pub fn access(
-    params: &Params,
-    acl: &AclSnapshot,
-    peer: IpAddr,
-    credentials: Option<&[u8]>,
-) -> Access {
-    if acl.allows_anonymous() {
-        let is_allowed = peer.to_canonical().is_loopback() || !params.protected_mode;
-        return if is_allowed {
-            Access::Granted
-        } else {
-            Access::Protected
+/// The HTTP user of `http-metrics-password`. It is not in the ACL, so it cannot run commands.
+const METRICS_USER: &[u8] = b"metrics";
+pub const METRICS_PATH: &str = "/metrics";
+
+/// Authorizes a request for `path`, and records it in the audit log. `header` is the Authorization header.
+pub fn access(node: &Node, peer: SocketAddr, path: &'static str, header: Option<&[u8]>) -> Access {
+    let (access, record) = decide(node, peer.ip(), path, header);
+    node.audit.add(|| Record {
+        client: Some(peer.to_string()),
+        via: Some(Via::Http),
+        command: Some(path),
+        ..record
+    });
+    access
+}
+
+fn decide(node: &Node, peer: IpAddr, path: &str, header: Option<&[u8]>) -> (Access, Record) {
+    let params = node.params();
+    let granted = |record| {
+        (
+            Access::Granted,
+            Record {
+                event: Event::Inspection,
+                ..record
+            },
+        )
+    };
+    let denied = |reason: &str, record| Record {
+        event: Event::Denial,
+        result: Outcome::Denied,
+        reason: Some(reason.to_owned()),
+        ..record
+    };
+    let of_user = |name| Record {
+        user: Some(text(name)),
+        ..Record::default()
+    };
+    let basic = header.and_then(parse_basic_auth);
+    let presented = match &basic {
+        Some((name, password)) => Some(Presented {
+            name: Some(name.as_slice()).filter(|name| !name.is_empty()),
+            password,
+        }),
+        None => header
+            .and_then(parse_bearer)
+            .filter(|it| it.is_token(&params)),
+    };
+    if path == METRICS_PATH && presented.is_some_and(|it| is_scraper(&params, it)) {
+        return granted(of_user(METRICS_USER));
+    }
+    if node.accounts.acl().allows_anonymous() {
+        return match peer.to_canonical().is_loopback() || !params.protected_mode {
+            true => granted(of_user(DEFAULT_USER)),
+            false => (
+                Access::Protected,
+                denied("protected-mode", Record::default()),
+            ),
         };
     }
-    let user = credentials
-        .and_then(parse_basic_auth)
-        .and_then(|(name, password)| {
-            let name = match name.as_slice() {
-                [] => DEFAULT_USER,
-                name => name,
+    let Some(attempt) = presented.map(|it| node.log_in_at_once(it)) else {
+        return (Access::NeedsPassword, denied("noauth", Record::default()));
+    };
+    let record = attempt.describe(Record::default());
+    let names_scraper = presented.is_some_and(|it| it.name == Some(METRICS_USER));
+    match attempt.user() {
+        None if names_scraper && record.user.is_none() => {
+            let reason = if path == METRICS_PATH {
+                "wrong-password"
+            } else {
+                "command"
             };
-            acl.authenticate(name, &password)
-        });
-    match user.is_some_and(|user| may_monitor(user)) {
-        true => Access::Granted,
-        false => Access::NeedsPassword,
+            (Access::NeedsPassword, denied(reason, of_user(METRICS_USER)))
+        }
+        Some(user) if may_monitor(user) => granted(record),
+        Some(_) => (Access::NeedsPassword, denied("command", record)),
+        None => (Access::NeedsPassword, record),
     }
+}
+
+fn is_scraper(params: &Params, presented: Presented<'_>) -> bool {
+    let password = &params.http_metrics_password;
+    !password.is_empty()
+        && presented.name == Some(METRICS_USER)
+        && PasswordHash::of(password.as_bytes())
+            .constant_time_eq(&PasswordHash::of(presented.password))
+}
+
+fn parse_bearer(header: &[u8]) -> Option<Presented<'_>> {
+    let (scheme, token) = header.split_at_checked("bearer ".len())?;
+    scheme
+        .eq_ignore_ascii_case(b"bearer ")
+        .then_some(Presented {
+            name: None,
+            password: token.trim_ascii(),
+        })
 }
 
 /// Returns whether `user` may run the commands whose data the console shows.
@@ -122,11 +192,16 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use super::*;
-    use almandine_acl::Defaults;
+    use almandine_acl::{AclSnapshot, Defaults};
     use almandine_engine::commands::table;
 
     const REMOTE: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 7));
     const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+    fn access(params: &Params, acl: &AclSnapshot, peer: IpAddr, header: Option<&[u8]>) -> Access {
+        let node = Node::new(params.clone(), table::index(), 0).with_users(acl.clone());
+        decide(&node, peer, "/", header).0
+    }
 
     #[test]
     fn protected_mode_rejects_remote_requests() {

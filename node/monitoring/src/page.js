@@ -181,7 +181,7 @@ const statusOf = (node) => {
 const addressCell = (address, { summary, is_self: isSelf, id }) => {
   const host = address.slice(0, address.lastIndexOf(':'));
   const hasConsole = !isSelf && summary?.http_port && (!summary.is_http_local || /^(127\.|\[::1\]$|localhost$)/.test(host));
-  const name = hasConsole ? withAttributes(create('a', '', address), { href: `http://${host}:${summary.http_port}/` }) : address;
+  const name = hasConsole ? withAttributes(create('a', '', address), { href: `${summary.is_https ? 'https' : 'http'}://${host}:${summary.http_port}/` }) : address;
   return withAttributes(create('span', '', name, isSelf && create('small', '', ' this node')), { title: id ?? '' });
 };
 const statusCell = (_, node) => {

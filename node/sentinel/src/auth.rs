@@ -2,12 +2,12 @@
 //! password, and most offer no choice, so both passwords are accepted. Without `sentinel-password`, queries are open to
 //! all clients and admin commands require the data port's password.
 
-use std::sync::Arc;
-
-use almandine_acl::{DEFAULT_USER, User};
+use almandine_acl::DEFAULT_USER;
+use almandine_audit::{Event, Outcome, Record, text};
 use almandine_catalog::Args;
 use almandine_catalog::params::Params;
 use almandine_engine::execution::Requests;
+use almandine_engine::node::login::{Attempt, Presented};
 use almandine_protocol::{Batch, Limits, Parser, write_request};
 
 use super::{Port, PortClient};
@@ -47,6 +47,10 @@ fn credentials(args: Args<'_>) -> Option<(usize, usize)> {
     None
 }
 
+fn login_command(args: Args<'_>) -> &'static str {
+    if args.is(0, "auth") { "auth" } else { "hello" }
+}
+
 pub(super) fn has_credentials(args: Args<'_>) -> bool {
     credentials(args).is_some()
 }
@@ -71,14 +75,23 @@ impl Port {
         out: &mut Vec<u8>,
     ) {
         let (args, start) = (requests.args(0), out.len());
-        let data_user = self.data_user(args);
+        let attempt = self.try_data_login(args);
+        let token = client.session.client.profile().token.clone();
         self.run_shared(requests, &mut client.session, out);
+        // The port's engine accepts any password if it has none. That must not lift the deadline of a token.
+        client.session.client.profile().token = token;
         let is_refused = out.get(start) == Some(&b'-');
         let port_acl = self.node.accounts.acl();
-        let may_fail_over = |user: &Arc<User>| user.may_call(&[b"failover"]);
-        // A trusted client may run admin commands.
-        client.is_trusted |= data_user.as_ref().is_some_and(may_fail_over)
-            || (!is_refused && !port_acl.allows_anonymous());
+        let has_port_password = !is_refused && !port_acl.allows_anonymous();
+        let attempt = attempt.filter(|_| !has_port_password);
+        self.record_login(args, attempt.as_ref(), is_refused, client);
+        let data_user = attempt.as_ref().and_then(Attempt::user);
+        if has_port_password || data_user.is_some() {
+            client.is_trusted = data_user.is_none_or(|user| user.may_call(&[b"failover"]));
+            client.user = Some(text(data_user.map_or(DEFAULT_USER, |user| &user.name)));
+            client.session.client.profile().token =
+                attempt.as_ref().and_then(Attempt::token).cloned();
+        }
         if !is_refused || data_user.is_none() {
             return;
         }
@@ -96,19 +109,37 @@ impl Port {
         }
     }
 
-    /// Returns the data node's user that matches the credentials, or `None` if that node requires no password.
-    fn data_user(&self, args: Args<'_>) -> Option<Arc<User>> {
-        let (first, end) = credentials(args)?;
-        let acl = self.data_node.accounts.acl();
-        if acl.allows_anonymous() {
-            return None;
-        }
-        let mut words = args.from(first + 1).take(end - first - 1);
-        let (name, password) = match (words.next()?, words.next()) {
-            (password, None) => (DEFAULT_USER, password),
-            (name, Some(password)) => (name, password),
+    /// Tries the credentials on the data node, unless that node requires no password.
+    fn try_data_login(&self, args: Args<'_>) -> Option<Attempt> {
+        let presented = Presented::in_request(login_command(args), args)?;
+        let is_open = self.data_node.accounts.acl().allows_anonymous();
+        (!is_open).then(|| self.data_node.log_in_at_once(presented))
+    }
+
+    /// `attempt` is `None` if the Sentinel password has decided the login.
+    fn record_login(
+        &self,
+        args: Args<'_>,
+        attempt: Option<&Attempt>,
+        is_refused: bool,
+        client: &PortClient,
+    ) {
+        let record = Record {
+            event: Event::Login,
+            user: Some(text(DEFAULT_USER)),
+            command: Some(login_command(args)),
+            method: Some("sentinel-password"),
+            result: if is_refused {
+                Outcome::Denied
+            } else {
+                Outcome::Ok
+            },
+            ..client.audit_record()
         };
-        acl.authenticate(name, password).cloned()
+        self.data_node.audit.add(|| match attempt {
+            Some(attempt) => attempt.describe(record),
+            None => record,
+        });
     }
 
     fn run_again(&mut self, words: Vec<&[u8]>, client: &mut PortClient, out: &mut Vec<u8>) {

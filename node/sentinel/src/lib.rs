@@ -11,6 +11,7 @@
 //!
 //! Architecture invariant: this crate has no socket or thread. The Sentinel actor owns those.
 
+mod audit;
 mod auth;
 mod control;
 mod events;
@@ -69,6 +70,8 @@ pub struct PortClient {
     session: Session,
     /// Whether the client may run admin commands: it has authenticated, or no password is set.
     is_trusted: bool,
+    /// The user of the data node as which it has logged in. The Sentinel password counts as the default user's.
+    user: Option<String>,
 }
 
 /// Placeholder entry that represents Sentinel-only commands in a [`NodeCall`].
@@ -189,6 +192,7 @@ impl Port {
         PortClient {
             session: Session::new(client, Login::new(&self.node.accounts)),
             is_trusted: !self.has_password(),
+            user: None,
         }
     }
 
@@ -214,18 +218,36 @@ impl Port {
         debug_assert_eq!(requests.len(), 1);
         let args = requests.args(0);
         self.refresh_params();
+        let (start, mut stays_open) = (out.len(), true);
+        // A reply says whether a login has succeeded, so CLIENT REPLY may discard it only at the end.
+        let sets_mode =
+            commands::table::resolve_entry(args).is_ok_and(|(_, it)| it.name == "client|reply");
+        let mode = (!sets_mode).then(|| std::mem::take(&mut client.session.replies));
         match table::find(args) {
-            Ok(Found::SentinelOnly(entry)) => self.run_sentinel(entry, args, client, out),
+            Ok(Found::SentinelOnly(entry)) => {
+                self.run_sentinel(entry, args, client, out);
+                audit::report(&self.data_node, (entry, args), client, &out[start..]);
+            }
             Ok(Found::Shared) if auth::has_credentials(args) => {
                 self.authenticate(requests, client, out)
             }
-            Ok(Found::Shared) if is_admin_command(args) && !client.is_trusted => {
-                self.reply_error(&NOAUTH, client, out);
+            Ok(Found::Shared) => {
+                if is_admin_command(args) && !client.is_trusted {
+                    self.reply_error(&NOAUTH, client, out);
+                } else {
+                    stays_open = self.run_shared(requests, &mut client.session, out);
+                }
+                if let Ok((_, entry)) = commands::table::resolve_entry(args) {
+                    audit::report(&self.data_node, (entry, args), client, &out[start..]);
+                }
             }
-            Ok(Found::Shared) => return self.run_shared(requests, &mut client.session, out),
             Err(error) => self.reply_error(&error, client, out),
         }
-        true
+        if let Some(mode) = mode {
+            client.session.replies = mode;
+            apply_reply_mode(&mut client.session, out, start);
+        }
+        stays_open
     }
 
     /// Runs a command that the data port also has.
@@ -270,20 +292,16 @@ impl Port {
             data_node: &self.data_node,
             params: &self.params,
         };
-        let start = out.len();
         self.engine
             .core
             .run_unlisted(&SENTINEL_COMMAND, args, &mut client.session, out, |call| {
                 handler(&context, call)
             });
-        apply_reply_mode(&mut client.session, out, start);
     }
 
-    fn reply_error(&mut self, error: &CommandError, client: &mut PortClient, out: &mut Vec<u8>) {
-        let start = out.len();
+    fn reply_error(&mut self, error: &CommandError, client: &PortClient, out: &mut Vec<u8>) {
         Reply::new(out, client.session.version).error(error.text_bytes());
         self.engine.core.count_error(error);
-        apply_reply_mode(&mut client.session, out, start);
     }
 }
 

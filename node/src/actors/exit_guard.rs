@@ -26,6 +26,7 @@ pub enum Child {
     /// A cluster bus link, by link ID.
     BusLink(u64),
     Handshakes,
+    Token,
     ReplyGate,
     Sentinel,
     Replication,
@@ -95,6 +96,7 @@ impl Child {
             Child::Endpoint => "endpoint",
             Child::Owner => "owner",
             Child::Http => "http",
+            Child::Token => "token",
             Child::Rehearsal => "rehearsal",
             Child::Site => "site",
             Child::History => "history",

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use actix::{Actor, AsyncContext, Context, Handler, Message, WrapFuture};
+use almandine_cluster::incident::Incident;
 use almandine_engine::node::Node;
 use almandine_storage::disk::replace_file;
 use tokio::task::spawn_blocking;
@@ -17,11 +18,13 @@ use tracing::warn;
 use super::exit_guard::ExitGuard;
 
 /// A full history takes less than half of this.
-const FILE_MAX: u64 = 1 << 20;
+const FILE_MAX: u64 = 4 << 20;
 
 pub(super) struct HistoryActor {
     node: Arc<Node>,
     path: PathBuf,
+    /// The incidents of the last write. Clients can cause incidents faster than the file is written.
+    saved: Arc<Vec<Incident>>,
     _exit_guard: ExitGuard,
 }
 
@@ -46,6 +49,7 @@ impl HistoryActor {
             warn!(%file, lines, "Skipping damaged lines in the history of incidents");
         }
         HistoryActor {
+            saved: node.incidents.all(),
             node,
             path,
             _exit_guard: exit_guard,
@@ -61,6 +65,10 @@ impl Handler<Save> for HistoryActor {
     type Result = ();
 
     fn handle(&mut self, _: Save, ctx: &mut Context<Self>) {
+        let latest = self.node.incidents.all();
+        if Arc::ptr_eq(&std::mem::replace(&mut self.saved, latest), &self.saved) {
+            return;
+        }
         let (text, path) = (self.node.incidents.encode().join("\n"), self.path.clone());
         let write = spawn_blocking(move || replace_file(&path, &[text.as_bytes(), b"\n"], 0o644));
         let report = async {

@@ -19,6 +19,7 @@
 //! | `SnapshotFileActor` | snapshot | the snapshot file being written | the process exits |
 //! | `TierActor`, its readers and its writer | tier, dedicated | the tier's disk I/O | the process exits |
 //! | `HandshakeActor` | handshakes (only with TLS) | connections during their TLS handshake | the process exits |
+//! | `TokenActor` | tokens (only with `token-issuer`) | the verification of tokens, and the issuer's keys | the process exits |
 //! | `ReplyGateActor` | worker k | replies held until writes are durable | the process exits |
 //! | `ReplicationActor` | worker 0 | the replication links | the process exits |
 //! | `PrimaryLinkActor` | worker 0 | the connection to the primary | it is restarted |
@@ -62,3 +63,4 @@ mod site_link;
 mod stream;
 pub(crate) mod task;
 mod tier;
+pub mod token;

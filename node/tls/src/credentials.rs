@@ -29,6 +29,8 @@ pub struct Tls(ArcSwapOption<Credentials>);
 pub struct Credentials {
     /// Configuration for incoming client connections.
     clients: Arc<ServerConfig>,
+    /// Configuration for the HTTP port. Browsers and probes have no certificate.
+    http: Arc<ServerConfig>,
     /// Configuration for incoming node connections; `None` without a CA.
     members: Option<Arc<ServerConfig>>,
     /// Configuration for outgoing connections; `None` without a CA.
@@ -175,6 +177,7 @@ impl Credentials {
         };
         Ok(Some(Credentials {
             clients: Arc::new(base.server_config(verifier)?),
+            http: Arc::new(base.server_config(WebPkiClientVerifier::no_client_auth())?),
             members: members.transpose()?,
             outgoing: outgoing.transpose()?,
             peer_name,
@@ -191,6 +194,14 @@ impl Credentials {
     /// Fails if rustls cannot create the session.
     pub fn accept_client(&self) -> Result<Session, rustls::Error> {
         Session::accept(self.clients.clone())
+    }
+
+    /// Creates a server session for the HTTP port.
+    ///
+    /// # Errors
+    /// Fails if rustls cannot create the session.
+    pub fn accept_http(&self) -> Result<Session, rustls::Error> {
+        Session::accept(self.http.clone())
     }
 
     /// Creates a server session for another node, which must present a certificate.

@@ -84,6 +84,15 @@ impl Browser {
         self.wait_until("location.protocol !== 'about:' && document.readyState === 'complete'");
     }
 
+    /// Accepts the certificates of a test's CA.
+    #[track_caller]
+    pub fn accept_any_certificate(&mut self) {
+        self.call(
+            "Security.setIgnoreCertificateErrors",
+            json!({"ignore": true}),
+        );
+    }
+
     /// Sets the viewport width in CSS pixels.
     #[track_caller]
     pub fn resize(&mut self, width: u32) {

@@ -79,7 +79,7 @@ fn invalid_flag_exits_with_2() {
         (&["--tls"], "--tls: not supported"),
         (
             &["--auth", "AclWithAad"],
-            "--auth: 'aclwithaad' is not supported",
+            "--auth: AclWithAad needs --aad-issuers",
         ),
         (&["--auth", "Password"], "--auth: Password needs --password"),
         (&["a.conf", "b.conf"], "unexpected argument 'b.conf'"),

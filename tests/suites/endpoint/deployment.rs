@@ -15,11 +15,11 @@ use super::TIMEOUT;
 use super::connection::Connection;
 
 /// For tests that freeze or isolate a node.
-pub(super) const FAST_DETECTION: [&str; 2] = ["--cluster-node-timeout", "1000"];
+pub(crate) const FAST_DETECTION: [&str; 2] = ["--cluster-node-timeout", "1000"];
 
 /// A way to replace a primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fault {
+pub(crate) enum Fault {
     Switchover,
     Kill,
     /// SIGSTOP until another node is primary.
@@ -27,7 +27,7 @@ pub(super) enum Fault {
 }
 
 /// Returns a plan for durable nodes, on which a busy host causes neither failovers nor timeouts. `args` override that.
-pub(super) fn durable(args: &[&str]) -> Plan {
+pub(crate) fn durable(args: &[&str]) -> Plan {
     Plan::new()
         .args(&["--ack-mode", "durable", "--appendonly", "yes"])
         .args(&[
@@ -39,16 +39,16 @@ pub(super) fn durable(args: &[&str]) -> Plan {
         .args(args)
 }
 
-pub(super) fn free_address() -> SocketAddr {
+pub(crate) fn free_address() -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, free_port().expect("a free port")))
 }
 
 /// Data node `n` belongs to shard `n % shards`. The witness is the last node.
-pub(super) struct Deployment {
-    pub(super) nodes: Cluster,
-    pub(super) shards: usize,
-    pub(super) witness: usize,
-    pub(super) http: Vec<SocketAddr>,
+pub(crate) struct Deployment {
+    pub(crate) nodes: Cluster,
+    pub(crate) shards: usize,
+    pub(crate) witness: usize,
+    pub(crate) http: Vec<SocketAddr>,
     mode: ClusterMode,
 }
 
@@ -60,18 +60,18 @@ impl almandine_probe::Deployment for Deployment {
 
 impl Deployment {
     /// Starts a primary, a replica and a witness.
-    pub(super) fn group(plan: Plan) -> Deployment {
+    pub(crate) fn group(plan: Plan) -> Deployment {
         Deployment::group_with_replicas(plan, 1)
     }
 
-    pub(super) fn group_with_replicas(plan: Plan, replicas: usize) -> Deployment {
+    pub(crate) fn group_with_replicas(plan: Plan, replicas: usize) -> Deployment {
         let group = Deployment::start(plan, ClusterMode::Group, 1, replicas);
         group.wait_until_healthy();
         group
     }
 
     /// Starts shards with equal ranges of slots.
-    pub(super) fn cluster(plan: Plan, shards: usize, replicas: usize) -> Deployment {
+    pub(crate) fn cluster(plan: Plan, shards: usize, replicas: usize) -> Deployment {
         let cluster = Deployment::start(plan, ClusterMode::Cluster, shards, replicas);
         let nodes = &cluster.nodes;
         for shard in 0..shards {
@@ -110,19 +110,19 @@ impl Deployment {
 
     /// Connects to the endpoint of `node`.
     #[track_caller]
-    pub(super) fn connect_to(&self, node: usize) -> Connection {
+    pub(crate) fn connect_to(&self, node: usize) -> Connection {
         Connection::open(self.nodes.endpoint(node))
     }
 
     /// Connects to the endpoint of the witness.
     #[track_caller]
-    pub(super) fn connect(&self) -> Connection {
+    pub(crate) fn connect(&self) -> Connection {
         self.connect_to(self.witness)
     }
 
     /// Connects to the own port of `node`.
     #[track_caller]
-    pub(super) fn direct(&self, node: usize) -> Connection {
+    pub(crate) fn direct(&self, node: usize) -> Connection {
         Connection::open(self.nodes.node(node).address())
     }
 
@@ -139,17 +139,17 @@ impl Deployment {
     }
 
     #[track_caller]
-    pub(super) fn primary(&self, shard: usize) -> usize {
+    pub(crate) fn primary(&self, shard: usize) -> usize {
         self.member_with_role(shard, "master")
     }
 
     #[track_caller]
-    pub(super) fn replica(&self, shard: usize) -> usize {
+    pub(crate) fn replica(&self, shard: usize) -> usize {
         self.member_with_role(shard, "slave")
     }
 
     /// Returns a hash tag, with its braces, whose slot belongs to `shard` until it is migrated.
-    pub(super) fn tag(&self, shard: usize) -> String {
+    pub(crate) fn tag(&self, shard: usize) -> String {
         let slots = shard * SLOTS / self.shards..(shard + 1) * SLOTS / self.shards;
         let mut tags = (0..SLOTS).map(|number| format!("{{{number}}}"));
         tags.find(|tag| slots.contains(&slot(tag))).expect("a tag")
@@ -157,7 +157,7 @@ impl Deployment {
 
     /// Returns a numeric field of INFO on the own port of `node`.
     #[track_caller]
-    pub(super) fn number(&self, node: usize, field: &str) -> u64 {
+    pub(crate) fn number(&self, node: usize, field: &str) -> u64 {
         let info = self.direct(node).call("INFO clients memory stats");
         info_field(&info, field)
             .and_then(|text| text.parse().ok())
@@ -165,19 +165,19 @@ impl Deployment {
     }
 
     #[track_caller]
-    pub(super) fn wait_for_number(&self, node: usize, field: &str, expected: u64) {
+    pub(crate) fn wait_for_number(&self, node: usize, field: &str, expected: u64) {
         let description = format!("{field}:{expected} on node {node}");
         self.nodes
             .wait(&description, |_| self.number(node, field) == expected);
     }
 
-    pub(super) fn passes_probe(&self, node: usize, path: &str) -> bool {
+    pub(crate) fn passes_probe(&self, node: usize, path: &str) -> bool {
         probe_passes(self.http[node], path, TIMEOUT)
     }
 
     /// Waits until any one node may fail.
     #[track_caller]
-    pub(super) fn wait_until_healthy(&self) {
+    pub(crate) fn wait_until_healthy(&self) {
         let voters = if self.nodes.count() < 5 { 3 } else { 5 };
         for node in 0..self.nodes.count() {
             self.nodes.wait("the voters and readiness", |_| {
@@ -204,7 +204,7 @@ impl Deployment {
 
     /// Waits until the fault has made another node the primary of `shard`. Returns the former one.
     #[track_caller]
-    pub(super) fn inject(&mut self, fault: Fault, shard: usize) -> usize {
+    pub(crate) fn inject(&mut self, fault: Fault, shard: usize) -> usize {
         let former = self.primary(shard);
         self.replace(fault, former);
         former
@@ -212,7 +212,7 @@ impl Deployment {
 
     /// Like [`Deployment::inject`], for a primary that the caller has looked up.
     #[track_caller]
-    pub(super) fn replace(&mut self, fault: Fault, primary: usize) {
+    pub(crate) fn replace(&mut self, fault: Fault, primary: usize) {
         let shard = primary % self.shards;
         match fault {
             Fault::Switchover => {
@@ -232,7 +232,7 @@ impl Deployment {
     /// Waits until the witness of a group knows the current primary. Before that, a command without a receipt is in flight
     /// during the failover, and may get UNCERTAIN.
     #[track_caller]
-    pub(super) fn wait_for_witness(&self) {
+    pub(crate) fn wait_for_witness(&self) {
         let epoch = |node| self.nodes.group_field(node, "group_epoch").parse::<u64>();
         let current = epoch(self.primary(0)).expect("an epoch");
         self.nodes
@@ -241,7 +241,7 @@ impl Deployment {
 
     /// Brings the victim of a fault back as a replica.
     #[track_caller]
-    pub(super) fn repair(&mut self, fault: Fault, victim: usize) {
+    pub(crate) fn repair(&mut self, fault: Fault, victim: usize) {
         match fault {
             Fault::Switchover => {}
             Fault::Kill => self.nodes.restart(victim).expect("the node restarts"),
@@ -251,7 +251,7 @@ impl Deployment {
     }
 
     /// Runs `step` so many times, while clients of the witness must get only true replies.
-    pub(super) fn under_load(
+    pub(crate) fn under_load(
         &mut self,
         steps: usize,
         mut step: impl FnMut(&mut Deployment, usize),
@@ -281,7 +281,7 @@ impl Deployment {
 
     /// Injects a fault and repairs it.
     #[track_caller]
-    pub(super) fn fail_over(&mut self, fault: Fault, shard: usize) {
+    pub(crate) fn fail_over(&mut self, fault: Fault, shard: usize) {
         eprintln!("{fault:?} in shard {shard}");
         let former = self.inject(fault, shard);
         self.repair(fault, former);
@@ -296,6 +296,6 @@ impl Drop for Deployment {
     }
 }
 
-pub(super) fn slot(key: &str) -> usize {
+pub(crate) fn slot(key: &str) -> usize {
     Slot::of(key.as_bytes()).index()
 }

@@ -35,7 +35,7 @@ impl Output {
 }
 
 /// Programs that use the endpoint of the witness.
-struct Applications {
+pub(crate) struct Applications {
     /// Separated by spaces.
     names: &'static str,
     output: Arc<Mutex<Output>>,
@@ -43,7 +43,11 @@ struct Applications {
 }
 
 impl Applications {
-    fn start(deployment: &Deployment, names: &'static str, programs: Vec<Tool>) -> Applications {
+    pub(crate) fn start(
+        deployment: &Deployment,
+        names: &'static str,
+        programs: Vec<Tool>,
+    ) -> Applications {
         let port = deployment.nodes.endpoint(deployment.witness).port();
         let output = Arc::new(Mutex::new(Output::default()));
         let start = |program: Tool| {
@@ -60,7 +64,7 @@ impl Applications {
     }
 
     #[track_caller]
-    fn wait_for_writes(&self, deployment: &Deployment) {
+    pub(crate) fn wait_for_writes(&self, deployment: &Deployment) {
         let count = |name| self.output.lock().expect("no panic").count(name);
         let before = Vec::from_iter(self.names.split(' ').map(|name| (name, count(name))));
         for (name, before) in before {
@@ -69,7 +73,7 @@ impl Applications {
     }
 }
 
-fn program(name: &str) -> PathBuf {
+pub(crate) fn program(name: &str) -> PathBuf {
     Path::new(almandine_tests::DIR)
         .join("data/endpoint")
         .join(name)

@@ -3,10 +3,10 @@
 mod access;
 mod clusters;
 pub(crate) mod connection;
-mod deployment;
+pub(crate) mod deployment;
 mod failovers;
 mod handover;
-mod libraries;
+pub(crate) mod libraries;
 mod limits;
 mod one_server;
 mod restarts;

@@ -132,6 +132,7 @@ fn the_production_configuration_of_the_manual_is_valid() {
         .replace("/etc/almandine/tls/node", &authority.path("server"))
         .replace("/etc/almandine/tls/ca", &authority.path("ca"))
         .replace("/etc/almandine/", &path(&dir, ""))
+        .replace("/var/log/almandine", &path(&dir, ""))
         .replace("/var/lib/almandine", &path(&dir, ""));
     let blocks = page.split("```conf\n").skip(1);
     let contents = blocks.filter_map(|it| it.split("```").next()).take(2);
@@ -140,8 +141,12 @@ fn the_production_configuration_of_the_manual_is_valid() {
         "users.acl",
         "replica-password",
         "cluster-secret",
+        "metrics-password",
     ];
-    for (name, text) in names.into_iter().zip(contents.chain(["one", "two"])) {
+    for (name, text) in names
+        .into_iter()
+        .zip(contents.chain(["one", "two", "three"]))
+    {
         fs::write(dir.path(name), text).expect("write the file");
     }
     let check = Tool::almandine().args(["check", &path(&dir, "node.conf")]);

@@ -109,6 +109,22 @@ const REHEARSED: &[(&str, Outcome, Outcome)] = &[
         Harmless,
     ),
     ("aclfile={other}/password", NoStart, NoStart),
+    ("acl-token-only=yes", NoStart, NoStart),
+    (
+        "token-issuer=a;token-audience=a;token-keys-file={other}/password",
+        NoStart,
+        NoStart,
+    ),
+    (
+        "token-discovery-url=https://127.0.0.1:{port}",
+        NoStart,
+        NoStart,
+    ),
+    (
+        "audit-users=default;audit-categories=write;audit-log=audit.jsonl",
+        Harmless,
+        Harmless,
+    ),
     ("standby-user=other", Harmless, Named("WRONGPASS")),
     ("standby-password=other", Harmless, Named("WRONGPASS")),
     (
@@ -173,6 +189,8 @@ const CHOSEN: &[&str] = &[
     "loglevel=verbose",
     "logfile=other.log",
     "hz=100",
+    "token-required-claims=a=b",
+    "http-metrics-password-file={other}/password",
     "requirepass-accepted-file={other}/password",
     "masterauth-file={other}/password",
     "cluster-secret-accepted-file={other}/password",

@@ -32,6 +32,7 @@ const DEPENDENCIES: &[Dependency] = &[
             "node/resources/src/published.rs",
             "node/journal/src/replication/mod.rs",
             "node/tls/src/credentials.rs",
+            "node/token/src/lib.rs",
         ],
     ),
     // HTTP basic authentication and the status page's content hashes.
@@ -80,7 +81,13 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency("indicatif", &["bin/admin/src/"]),
     dependency(
         "parking_lot",
-        &["node/journal/src/", "node/engine/src/", "node/src/actors/"],
+        &[
+            "node/audit/src/",
+            "node/token/src/",
+            "node/journal/src/",
+            "node/engine/src/",
+            "node/src/actors/",
+        ],
     ),
     dependency(
         "percent_encoding",
@@ -95,7 +102,9 @@ const DEPENDENCIES: &[Dependency] = &[
         "chrono",
         &["bin/admin/src/time.rs", "storage/search/src/expression/"],
     ),
-    dependency("humantime", &["bin/admin/src/backup/"]),
+    dependency("humantime", &["bin/admin/src/backup/", "node/audit/src/"]),
+    dependency("jsonwebtoken", &["node/token/src/"]),
+    dependency("reqwest", &["node/src/actors/token/"]),
     dependency("crc_fast", &["storage/src/rdb/"]),
     dependency("crc", &["storage/src/meta_store/", "cluster/src/slot.rs"]),
     dependency(
@@ -251,6 +260,8 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "serde",
         &[
+            "node/audit/src/",
+            "node/token/src/",
             "node/forwarding/src/",
             "node/src/actors/owner/transport.rs",
             "bin/admin/src/",
@@ -267,6 +278,8 @@ const DEPENDENCIES: &[Dependency] = &[
             "bin/admin/src/",
             "node/monitoring/src/",
             "node/engine/src/node/incidents.rs",
+            "node/audit/src/",
+            "node/token/src/",
         ],
     ),
     dependency(

@@ -44,6 +44,7 @@ const FORBIDDEN_APIS: &[(&str, &[&str])] = &[
     ("node/catalog/src/", ACTOR_APIS),
     ("node/engine/src/", ACTOR_APIS),
     ("node/acl/src/", ACTOR_APIS),
+    ("node/audit/src/", ACTOR_APIS),
     ("node/datatypes/src/", ACTOR_APIS),
     ("node/endpoint/src/", ACTOR_APIS),
     ("node/forwarding/src/", ACTOR_APIS),
@@ -53,6 +54,7 @@ const FORBIDDEN_APIS: &[(&str, &[&str])] = &[
     ("node/resources/src/", ACTOR_APIS),
     ("node/sentinel/src/", ACTOR_APIS),
     ("node/tls/src/", ACTOR_APIS),
+    ("node/token/src/", ACTOR_APIS),
 ];
 
 /// APIs reserved for actors: sockets, threads and timers.
@@ -131,6 +133,8 @@ const PACKAGES: &[&str] = &[
     "node/catalog",
     "node/engine",
     "node/acl",
+    "node/audit",
+    "node/token",
     "node/datatypes",
     "node/endpoint",
     "node/forwarding",

@@ -217,6 +217,7 @@ impl Session {
     /// Connects as the current user, for a query that must not block.
     fn login(&self, address: &Address) -> Result<Connection> {
         let mut connection = self.connector.connect(address)?;
+        connection.stop_renewing();
         for words in self.setup.iter().filter(|it| it.is_any(&["auth", "hello"])) {
             connection.call(&words.0)?;
         }

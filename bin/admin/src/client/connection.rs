@@ -10,6 +10,7 @@ use almandine_tls::ClientTls;
 use anyhow::{Context, Error, Result, bail};
 use socket2::Socket;
 
+use super::renewal::Renewal;
 use super::transport::{Stage, Stream, Transport};
 use super::{Address, Fields};
 
@@ -60,6 +61,7 @@ pub(crate) struct Connection {
     stage: Stage,
     /// The requests before the first reply, to be sent again in a reserved slot. `None` once that is ruled out.
     first_requests: Option<Vec<u8>>,
+    pub(super) renewal: Option<Renewal>,
 }
 
 impl Connection {
@@ -72,6 +74,7 @@ impl Connection {
             transport: transport.clone(),
             stage: Stage::Unused,
             first_requests: (!transport.is_other_server).then(Vec::new),
+            renewal: None,
         })
     }
 
@@ -133,8 +136,23 @@ impl Connection {
 
     /// Runs a command. An error reply becomes an [`ErrorReply`].
     pub(crate) fn call<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Result<Value> {
+        self.renew_login()?;
         self.request(args)?;
         self.result()
+    }
+
+    /// Sends a newer token, if its file has one. No reply may be outstanding.
+    fn renew_login(&mut self) -> Result<()> {
+        if let Some(request) = self.renewal.as_mut().and_then(Renewal::poll) {
+            self.request(&request)?;
+            self.result()?;
+        }
+        Ok(())
+    }
+
+    /// For a connection whose user may be inside a transaction, or may log in as another user.
+    pub(crate) fn stop_renewing(&mut self) {
+        self.renewal = None;
     }
 
     /// Reads the next reply. An error reply becomes an [`ErrorReply`].
@@ -178,6 +196,7 @@ impl Connection {
         requests: impl Iterator<Item = &'a [u8]>,
         window_bytes: usize,
     ) -> Result<Vec<Value>> {
+        self.renew_login()?;
         let (mut window, mut replies) = (Vec::new(), Vec::new());
         let mut requests = requests.enumerate().peekable();
         while let Some((index, request)) = requests.next() {

@@ -6,6 +6,7 @@ mod endpoint;
 mod environment;
 mod fields;
 mod parallel;
+mod renewal;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -353,12 +354,14 @@ impl Connector {
             };
             format!("cannot connect to {address}{advice}")
         })?;
-        if let Some(password) = &self.password.as_ref().map(Password::read).transpose()? {
+        if let Some(source) = &self.password {
+            let password = &source.read()?;
             let request: Vec<&str> = [Some("AUTH"), self.user.as_deref(), Some(password)]
                 .into_iter()
                 .flatten()
                 .collect();
             connection.call(&request)?;
+            connection.renewal = renewal::Renewal::new(self.user.as_deref(), source, password);
         }
         Ok(connection)
     }

@@ -11,6 +11,7 @@
 //!   version.rs       the reported Redis version           sharing.rs        cluster-wide parameters
 //!   modules.rs       `loadmodule` lines                   switch.rs         keywords that mean `yes`
 //!   successor.rs     what a primary's successor must match
+//!   security.rs      token login and the audit log
 //! ```
 //!
 //! Every source uses the same parser for a parameter, so CONFIG SET accepts whatever CONFIG GET prints.
@@ -30,6 +31,7 @@ mod password;
 mod probability;
 pub mod rewrite;
 pub mod secret_files;
+mod security;
 mod sentinel_port;
 mod sharing;
 mod successor;
@@ -168,6 +170,7 @@ impl Params {
             return Err(ParamError::new("tier-size needs tier-dir"));
         }
         self.check_endpoint()?;
+        self.check_security()?;
         self.check_sentinel_port()?;
         match self.runs_raft() {
             true => self.check_peer_settings()?,
@@ -296,7 +299,7 @@ impl Params {
     }
 
     /// Returns the client port from which the default bus port is derived.
-    fn client_port(&self) -> u16 {
+    pub fn client_port(&self) -> u16 {
         match self.port {
             0 => self.tls_port,
             port => port,
@@ -315,7 +318,7 @@ impl Params {
     /// `tls-cluster no`, because its peers may already have switched to TLS.
     pub fn uses_tls(&self) -> bool {
         let preload = self.cluster_enabled && !self.tls_cert_file.is_empty();
-        self.tls_port != 0 || self.tls_replication || self.tls_cluster || preload
+        self.tls_port != 0 || self.tls_replication || self.tls_cluster || self.http_tls || preload
     }
 
     /// Returns the AOF durability that a write needs before its reply is sent.

@@ -14,12 +14,17 @@ pub struct SecretFiles(Vec<(&'static str, Vec<Vec<u8>>)>);
 
 impl Params {
     fn secret_sources(&self) -> impl Iterator<Item = Source<'_>> {
-        let all: [Source<'_>; 6] = [
+        let all: [Source<'_>; 7] = [
             ("requirepass", &self.requirepass_file, None),
             (
                 "requirepass-accepted",
                 &self.requirepass_accepted_file,
                 Some(self.requirepass.as_bytes()),
+            ),
+            (
+                "http-metrics-password",
+                &self.http_metrics_password_file,
+                None,
             ),
             ("masterauth", &self.masterauth_file, None),
             ("standby-password", &self.standby_password_file, None),

@@ -27,6 +27,7 @@ use crate::params::kind::{
 use crate::params::node_timeout::{MillisOrAuto, NodeTimeout};
 use crate::params::password::Sha256Hex;
 use crate::params::probability::Probability;
+use crate::params::security::Words;
 use crate::params::switch::YesNoOr;
 use crate::params::time_series::Difference;
 use crate::params::version::{DottedVersion, RedisVersion};
@@ -82,6 +83,9 @@ parameters! {
     "Monitoring" {
         http_port: u16 = "0", Int::new(0, 65535), Startup, Works, Free, "HTTP port for the console, health checks and Prometheus metrics. 0 disables it.";
         http_bind: Vec<String> = "127.0.0.1", Addresses, Startup, Works, Free, "Addresses that `http-port` listens on, in the same syntax as `bind`.";
+        http_tls: bool = "no", YesNo, Startup, Works, Free, "Serve `http-port` over HTTPS, with the certificate in `tls-cert-file`. Only the health checks stay available over plain HTTP.";
+        http_metrics_password: Bytes = "", AnyBytes, Live, Works, Free, "Password with which the HTTP user `metrics` reads `/metrics`, and nothing else. Empty disables that user.";
+        http_metrics_password_file: String = "", Text::ANY, Startup, Works, Free, "File that overrides `http-metrics-password`. Changes apply without a restart.";
         http_hosts: Vec<String> = "", HostNames, Live, Works, Free, "Host names accepted in HTTP requests, in addition to the node's addresses, `localhost` and its announced names. `*.example.com` matches any subdomain, and `*` any name.";
     }
     "General" {
@@ -141,8 +145,25 @@ parameters! {
         aclfile ~ "acl-file": String = "", Text::ANY, Startup, Works, Rehearsed, "Path of the file of users and roles used by ACL LOAD and ACL SAVE. If empty, they are defined in the config file.";
         acllog_max_len: i64 = "128", Int::new(0, I64), Live, Works, Free, "Maximum number of entries in the ACL LOG.";
         acl_implicit_access: bool = "no", YesNo, Startup, Works, Equal, "Give all keys to a user that is defined without key rules, and all channels to one without channel rules, as Garnet does. `--auth ACL` sets it.";
+        acl_token_only: bool = "no", YesNo, Startup, Works, Free, "Give every user the rules `resetpass` and `token`, so that no password works. `--auth AclWithAad` sets it.";
         acl_pubsub_default: &'static str = "resetchannels", Choice(&["allchannels", "resetchannels"]), Live, Works, Equal, "Pub/sub channels that a new ACL user may access: all (`allchannels`) or none (`resetchannels`).";
         sanitize_dump_payload: &'static str = "no", Choice(&["no", "yes", "clients"]), Live, Inert("payloads are always validated"), Free, "Fully validate RESTORE payloads.";
+    }
+    "Token login" {
+        token_issuer: Vec<String> = "", Words::ANY, Startup, Works, Enabled, "Issuers (`iss`) whose JSON Web Tokens may take the place of a password. They must share their signing keys. Empty disables token login.";
+        token_audience: Vec<String> = "", Words::ANY, Startup, Works, Free, "Audiences (`aud`), of which a token must have one.";
+        token_user_claim: Vec<String> = "sub", Words::ANY, Startup, Works, Free, "Claims, of which one must name the user for the ACL rule `token`.";
+        token_required_claims: Vec<String> = "", Words::CLAIMS, Startup, Works, Free, "Conditions of the form `claim=value` for every token. Of several values for one claim, any will do. `claim=` means that the claim is absent.";
+        token_keys_file: String = "", Text::ANY, Startup, Works, Free, "File with the issuer's public keys, as a JWK set. Changes apply without a restart. If empty, the keys come from the discovery document.";
+        token_discovery_url: String = "", Text::ANY, Startup, Works, Free, "HTTPS URL of the OpenID discovery document. If empty, it is the first issuer followed by `/.well-known/openid-configuration`.";
+        token_ca_cert_file: String = "", Text::ANY, Startup, Works, Free, "PEM file of the CAs that are trusted for the discovery document and its keys. If empty, those of the operating system are.";
+    }
+    "Audit log" {
+        audit_log: String = "", Text::ANY, Startup, Works, Enabled, "File to which audit records are appended, one JSON object per line. Empty writes no file.";
+        audit_log_max_size: u64 = "268435456", Int::memory(), Startup, Works, Free, "Size in bytes at which `audit-log` is renamed to the same name with `.1`, replacing that file. 0 leaves rotation to another program.";
+        audit_syslog: bool = "no", YesNo, Startup, Works, Free, "Send audit records to syslog, with `syslog-socket`, `syslog-ident` and `syslog-facility`.";
+        audit_users: Vec<String> = "", Words::ANY, Startup, Works, Free, "Users whose data commands are recorded too.";
+        audit_categories: Vec<String> = "", Words::CATEGORIES, Startup, Works, Free, "ACL categories, such as `write`, whose commands are recorded for every user.";
     }
     "Memory" {
         maxmemory ~ "memory": u64 = "0", Int::memory(), Live, Works, Rehearsed, "Memory limit in bytes, above which `maxmemory-policy` applies. 0 means no limit.";
@@ -338,7 +359,7 @@ parameters! {
         cluster_replicas: u16 = "1", Int::new(0, 100), Startup, Works, Free, "Number of replicas per primary in a cluster bootstrapped with `cluster-primaries`.";
         clean_cluster_config: bool = "no", YesNo, Startup, Works, Free, "At startup, move the existing cluster state to a backup location and start with a new node ID.";
         witness: bool = "no", YesNo, Startup, Works, Free, "Run as a witness: a Raft voter that stores no keys and is hidden from clients.";
-        cluster_databases: usize = "1", Int::new(1, 4096), Startup, Works, Free, "Number of databases in cluster mode. The highest value that a primary has had applies to the whole cluster. Above 1, it rules out a rollback to a release before 0.8.9.";
+        cluster_databases: usize = "1", Int::new(1, I32).clamped(1, 4096), Startup, Works, Free, "Number of databases in cluster mode. The highest value that a primary has had applies to the whole cluster. Above 1, it rules out a rollback to a release before 0.8.9.";
         cluster_node_timeout: NodeTimeout = "auto", MillisOrAuto, Live, Works, Free, "Milliseconds without heartbeats after which a node is suspected of failure. `auto` adapts between 400 and 2000, and CONFIG GET reports it as 2000.";
         cluster_stall_timeout: u64 = "7000", Int::new(0, I32), Live, Works, Free, "Milliseconds after which a primary that is running but cannot serve requests is failed over. Never shorter than `cluster-node-timeout`. 0 disables stall detection.";
         cluster_dead_member_timeout: u64 = "300000", Int::new(0, I64), Live, Works, Free, "Milliseconds after which an unreachable member is removed, provided that its shard has enough nodes without it. 0 disables the timeout.";

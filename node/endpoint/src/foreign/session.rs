@@ -180,11 +180,13 @@ impl Adapter {
     fn greet(&mut self, round: &mut Round) -> Option<()> {
         // The link's TLS certificate may have authenticated the link's user.
         self.send_words(round, &["RESET"]);
-        if let Credentials::Password { user, .. } = self.credentials.clone() {
-            let password = self.password.borrow().clone()?;
-            self.send(round, [&b"AUTH"[..], &user, &password]);
-        } else {
-            self.send_words(round, &["PING"]);
+        match self.credentials.clone() {
+            Credentials::Password { user, .. } => {
+                let password = self.password.borrow().clone()?;
+                self.send(round, [&b"AUTH"[..], &user, &password]);
+            }
+            Credentials::Token { .. } => return None,
+            Credentials::Initial | Credentials::Anonymous => self.send_words(round, &["PING"]),
         }
         let options = self.options.clone();
         if options.is_resp3 {

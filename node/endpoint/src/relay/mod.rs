@@ -10,6 +10,7 @@ use almandine_cluster::id::ShardId;
 use almandine_cluster::slot::Slot;
 use almandine_forwarding::policy::{Effects, Policies};
 use almandine_forwarding::state::ReplyMode;
+use almandine_forwarding::state::{Credentials, TokenLogin};
 use almandine_forwarding::wire::{Access, AttachmentId, Identity, Mode, Resume, StreamIds};
 use almandine_protocol::{Limits, Reply, Version};
 
@@ -467,6 +468,14 @@ impl Relay {
 
     pub fn is_authenticated(&self) -> bool {
         self.access != Access::None
+    }
+
+    /// Returns the client's latest login, if that was with a token.
+    pub fn token(&self) -> Option<&TokenLogin> {
+        match self.session.credentials() {
+            Credentials::Token { login, .. } => Some(login),
+            _ => None,
+        }
     }
 
     pub fn is_evictable(&self) -> bool {

@@ -21,6 +21,7 @@ use almandine_acl::DEFAULT_USER;
 use almandine_catalog::CommandId;
 use almandine_catalog::params::PasswordHash;
 use almandine_cluster::topology::IpFamily;
+use almandine_forwarding::state::TokenLogin;
 use almandine_forwarding::wire;
 use almandine_journal::journal::WriteBarrier;
 use almandine_protocol::Version;
@@ -85,6 +86,8 @@ pub struct Profile {
     pub user: Vec<u8>,
     /// The password with which the client logged in.
     pub password: Option<PasswordHash>,
+    /// Set instead if the client logged in with a token.
+    pub token: Option<TokenLogin>,
     /// The selected database.
     pub db: usize,
     /// RESP version: 2 or 3.

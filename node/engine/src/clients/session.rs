@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use almandine_acl::{Accounts, Login};
+use almandine_acl::{Accounts, Login, User};
 use almandine_catalog::{CommandId, OwnedRequest};
 use almandine_cluster::id::NodeId;
 use almandine_datatypes::cursor::Cursors;
@@ -15,6 +15,7 @@ pub use almandine_forwarding::state::{FieldSets, ReplyMode, TrackingMode};
 use almandine_journal::replication::{ReplconfOptions, SyncRequest};
 use almandine_protocol::Version;
 use almandine_storage::tier::{PartReads, Reads};
+use almandine_token::Check;
 
 use crate::clients::Client;
 use crate::clients::forwarded::Forwarded;
@@ -80,6 +81,8 @@ pub struct Session {
     pub restore: Option<RestoreGuard>,
     /// The last challenge of CLIENT MEMBER, until it is answered.
     pub challenge: Option<u128>,
+    /// The verification of the token in the next request.
+    pub token_check: Option<Arc<Check>>,
     /// Options received with REPLCONF.
     pub replconf: Option<Box<ReplconfOptions>>,
     /// Set together with `closing` if the connection becomes a link.
@@ -147,6 +150,7 @@ impl Session {
             field_sets: None,
             restore: None,
             challenge: None,
+            token_check: None,
             replconf: None,
             link_request: None,
             forwarded: None,
@@ -154,15 +158,12 @@ impl Session {
         }
     }
 
-    /// Authenticates as the first enabled user named by the client's TLS certificate, if any.
-    pub fn authenticate_by_certificate(&mut self, accounts: &Accounts) {
-        let acl = accounts.acl();
-        let names = self.client.tls.iter().flatten();
-        let mut users = names.filter_map(|name| acl.user(name.as_bytes()));
-        if let Some(user) = users.find(|user| user.is_enabled) {
-            self.login.set_user(user.clone());
-            self.client.profile().user.clone_from(&user.name);
-        }
+    /// Authenticates as the first enabled user named by the client's TLS certificate, if any, and returns that user.
+    pub fn authenticate_by_certificate(&mut self, accounts: &Accounts) -> Option<Arc<User>> {
+        let user = accounts.acl().first_enabled(self.client.tls.as_deref()?)?;
+        self.login.set_user(user.clone());
+        self.client.profile().user.clone_from(&user.name);
+        Some(user)
     }
 
     /// Creates a session for commands from the AOF or the replication stream.

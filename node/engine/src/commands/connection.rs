@@ -1,46 +1,64 @@
 //! Connection commands: authentication, protocol negotiation, database selection, PING, RESET and QUIT.
 
 use almandine_acl::{Context, DEFAULT_USER, Event, Login};
+use almandine_audit::Record;
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::params::PasswordHash;
 use almandine_catalog::{Acl, ArgNote, CommandError, Deprecated, Flags, Group, Secrets, Traits};
 use almandine_forwarding::state::SubscriptionChange;
 use almandine_protocol::{Version, number};
+use almandine_token::resembles_token;
 
 use super::{Command, CommandResult, NodeCall, Run, client, table};
 use crate::clients::Profile;
 use crate::clients::session::{ReplyMode, TrackingMode};
+use crate::node::login::Presented;
 
 fn auth(call: &mut NodeCall<'_>) -> CommandResult {
-    let (user, password) = match call.args.len() {
-        2 if call.services.accounts().acl().is_nopass(DEFAULT_USER) => {
-            return Err(CommandError::new(
-                "ERR AUTH <password> called without any password configured for the default user. \
-                 Are you sure your configuration is correct?",
-            ));
-        }
-        2 => (DEFAULT_USER, call.args.at(1)),
-        3 => (call.args.at(1), call.args.at(2)),
-        _ => return Err(CommandError::SYNTAX),
-    };
-    authenticate(call, user, password)?;
+    let presented = Presented::in_request("auth", call.args).ok_or(CommandError::SYNTAX)?;
+    if presented.name.is_none()
+        && !presented.is_token(call.params)
+        && call.services.accounts().acl().is_nopass(DEFAULT_USER)
+    {
+        return Err(CommandError::new(
+            "ERR AUTH <password> called without any password configured for the default user. \
+             Are you sure your configuration is correct?",
+        ));
+    }
+    authenticate(call, presented)?;
     call.reply.ok();
     Ok(())
 }
 
 /// Authenticates the session, for AUTH and HELLO AUTH.
-fn authenticate(call: &mut NodeCall<'_>, name: &[u8], password: &[u8]) -> Result<(), CommandError> {
-    let acl = call.services.accounts().acl();
-    let Some(user) = acl.authenticate(name, password) else {
-        record_auth_failure(call, name);
+fn authenticate(call: &mut NodeCall<'_>, presented: Presented<'_>) -> CommandResult {
+    let check = call.session.token_check.take();
+    let check = check.filter(|check| check.token() == presented.password);
+    let verdict = check.as_ref().and_then(|check| check.verdict());
+    let attempt = presented.decide(&call.services.accounts().acl(), call.params, verdict);
+    call.services.audit().add(|| Record {
+        command: Some(call.command.name),
+        ..attempt.describe(call.session.client.audit_record())
+    });
+    let Some(user) = attempt.user() else {
+        let name = presented.name.unwrap_or(DEFAULT_USER);
+        let is_swapped = call.params.accepts_tokens() && resembles_token(name);
+        record_auth_failure(call, if is_swapped { b"(token)" } else { name });
         return Err(CommandError::new(
-            "WRONGPASS invalid username-password pair or user is disabled.",
+            match call.in_exec && presented.is_token(call.params) {
+                true => "ERR A token cannot log in inside a transaction",
+                false => "WRONGPASS invalid username-password pair or user is disabled.",
+            },
         ));
     };
     call.session.login.set_user(user.clone());
     let mut profile = call.session.client.profile();
     profile.user.clone_from(&user.name);
-    profile.password = Some(PasswordHash::of(password));
+    profile.token = attempt.token().cloned();
+    profile.password = profile
+        .token
+        .is_none()
+        .then(|| PasswordHash::of(presented.password));
     Ok(())
 }
 
@@ -84,12 +102,10 @@ fn hello(call: &mut NodeCall<'_>) -> CommandResult {
             }
         },
     };
-    let (mut login, mut name, mut i) = (None, None, 2);
+    let (mut name, mut i) = (None, 2);
     while i < args.len() {
         match (args.get(i + 1), args.get(i + 2)) {
-            (Some(user), Some(password)) if args.is(i, "auth") => {
-                (login, i) = (Some((user, password)), i + 3)
-            }
+            (Some(_), Some(_)) if args.is(i, "auth") => i += 3,
             (Some(new_name), _) if args.is(i, "setname") => {
                 client::check_name(new_name)?;
                 (name, i) = (Some(new_name), i + 2);
@@ -104,8 +120,8 @@ fn hello(call: &mut NodeCall<'_>) -> CommandResult {
             }
         }
     }
-    if let Some((user, password)) = login {
-        authenticate(call, user, password)?;
+    if let Some(presented) = Presented::in_request("hello", args) {
+        authenticate(call, presented)?;
     }
     if !call.session.login.is_authenticated() {
         return Err(CommandError::new(

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use almandine_acl::Accounts;
+use almandine_acl::{Accounts, Event};
 use almandine_catalog::params::Params;
 use almandine_cluster::health::{Capabilities, UserLogins};
 use almandine_cluster::site::Report;
@@ -15,10 +15,11 @@ use almandine_storage::Value;
 use almandine_tls::{Credentials, TlsConfigError};
 
 use super::NodeCall;
-use crate::clients::Clients;
 use crate::clients::pause::Pause;
+use crate::clients::{Client, Clients};
 use crate::cluster::{Cluster, ClusterView};
 use crate::journal::Journal;
+use crate::node::audit::Audit;
 use crate::node::effects::EffectSink;
 use crate::node::file_locks::FileLocks;
 use crate::node::incidents::Incidents;
@@ -94,6 +95,14 @@ impl<'a> Services<'a> {
 
     pub(crate) fn rehearsals(self) -> &'a Rehearsals {
         &self.0.rehearsals
+    }
+
+    pub(crate) fn audit(self) -> &'a Audit {
+        &self.0.audit
+    }
+
+    pub(crate) fn record_denial(self, event: Event, command: &'static str, client: &Client) {
+        self.0.record_denial(event, command, client);
     }
 
     pub(crate) fn incidents(self) -> &'a Incidents {

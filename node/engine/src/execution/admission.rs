@@ -3,9 +3,12 @@
 //! ACL rules are checked again for each command that EXEC or a script runs, and when a blocked command resumes. Commands
 //! from a primary, the AOF or the node itself are not checked: they were admitted where they first ran.
 
+use std::sync::Arc;
+
 use almandine_acl::{Access, Context};
 use almandine_catalog::{Args, Cause, CommandError, CommandId, Flags, Traits, index};
 use almandine_cluster::planted::Bug;
+use almandine_token::Check;
 
 use super::busy_keys::{
     may_have_busy_keys, must_wait_for_expiry, must_wait_for_keys, writes_indexed_key,
@@ -25,6 +28,8 @@ use crate::clients::restore::RestoreLock;
 use crate::clients::session::{ReplyMode, Session, TrackingMode};
 use crate::commands::server::guard_debug;
 use crate::commands::{Command, settings, table};
+use crate::node::effects::Effect;
+use crate::node::login::Presented;
 use crate::replication::Upstream;
 use crate::scripting::busy_text;
 
@@ -35,6 +40,8 @@ pub(super) const NO_REPLICAS: CommandError =
 pub(super) enum Refusal {
     Error(CommandError),
     Wait,
+    /// It waits for the session's token check.
+    Verifying,
 }
 
 impl From<CommandError> for Refusal {
@@ -183,11 +190,13 @@ restrictions! {
         rounds: Rounds::Reads,
     }
     RelayFull { node: |core| is_relay_full(core), check: await_relay, rounds: Rounds::Reads }
+    Tokens { node: |core| core.params.accepts_tokens(), check: await_token, rounds: Rounds::All }
 
     // Only the command thread implements these.
     SerialNode { node: |core| core.role.is_fenced() || core.has_monitors() || !core.registries.local_ttls.is_empty() }
     SerialReplies { session: |it| it.tracking != TrackingMode::Off || it.replies != ReplyMode::On || it.large_request.is_some() }
     SerialSession { session: |it| it.is_asking || it.no_touch || it.shows_multi || it.closing }
+    AuditedData { node: |core| core.node.audit.policy.records_data() }
     SpillAll { node: |core| core.params.tier_spill_all }
     ColdReads { session: |it| !it.cold_reads.is_empty() || it.parts.is_used() }
     // A round cannot stop a batch to send its replies.
@@ -484,6 +493,35 @@ fn is_relay_full(core: &Core) -> bool {
 fn await_relay(it: &mut Request<'_>) -> Verdict {
     let publishes = it.session.has_published || it.command.flags.contains(Flags::PUBSUB);
     wait_if(publishes && it.has_any_flag(Flags::MAY_REPLICATE | Flags::SCRIPT_RUNNER))
+}
+
+/// Has the token of a login verified on another thread.
+fn await_token(it: &mut Request<'_>) -> Verdict {
+    if !it.command.flags.contains(Flags::NO_AUTH) || it.session.transaction.is_some() {
+        return Ok(());
+    }
+    let core = &it.engine.core;
+    let presented = Presented::in_request(it.command.name, it.args);
+    let Some(token) = presented
+        .filter(|it| it.is_token(&core.params))
+        .map(|it| it.password)
+    else {
+        return Ok(());
+    };
+    let pending = &mut it.session.token_check;
+    pending.take_if(|check| check.token() != token);
+    let check = pending.get_or_insert_with(|| {
+        let check = Check::new(token);
+        if !core
+            .node
+            .effects
+            .emit(Effect::VerifyToken(Arc::downgrade(&check)))
+        {
+            check.finish(Err(almandine_token::Refusal::UnknownKey));
+        }
+        check
+    });
+    check.verdict().map(drop).ok_or(Refusal::Verifying)
 }
 
 /// Closes the connection after rejecting a write, if the client still treats this demoted node, outside cluster

@@ -1,18 +1,17 @@
 //! Checks requests against the ACL rules of their user, and records denials in the ACL log.
 
-use almandine_acl::{Access, Accounts, Context, Denial, Event, Reason, Request};
-use almandine_catalog::params::Params;
+use almandine_acl::{Access, Context, Denial, Event, Reason, Request};
 use almandine_catalog::{Args, CommandId};
 
 use super::Core;
 use crate::clients::session::Session;
 use crate::commands::client::describe;
 use crate::commands::table;
+use crate::node::Node;
 
 /// The part of an `Engine`, the state of one command thread, that ACL checks read.
 pub(super) struct Authorizer<'a> {
-    accounts: &'a Accounts,
-    params: &'a Params,
+    node: &'a Node,
     db_count: usize,
     now_ms: i64,
 }
@@ -21,8 +20,7 @@ impl Core {
     #[inline]
     pub(super) fn authorizer(&self) -> Authorizer<'_> {
         Authorizer {
-            accounts: &self.node.accounts,
-            params: &self.params,
+            node: &self.node,
             db_count: self.keyspace.dbs.count(),
             now_ms: self.keyspace.now_ms,
         }
@@ -33,7 +31,7 @@ impl Authorizer<'_> {
     /// Picks up changes to the ACL rules of the client's user. Closes the connection if the user has been deleted.
     #[inline]
     pub(super) fn refresh_auth(&self, session: &mut Session) {
-        if !session.login.refresh(self.accounts) && !session.closing {
+        if !session.login.refresh(&self.node.accounts) && !session.closing {
             session.client.kill();
         }
     }
@@ -122,7 +120,7 @@ impl Authorizer<'_> {
             client: describe(client, &client.profile(), self.now_ms, bytes),
             at_ms: self.now_ms,
         };
-        self.accounts
-            .record_denial(event, self.params.acllog_max_len);
+        self.node
+            .record_denial(event, table::entry(request.id).name, client);
     }
 }

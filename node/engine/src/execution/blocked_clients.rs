@@ -8,6 +8,7 @@ use almandine_protocol::Reply;
 use almandine_storage::Kind;
 use almandine_storage::tier::Reads;
 
+use super::audit::{self, Stage};
 use super::busy_keys::must_wait_for_keys;
 use super::consistency::accesses_data;
 use super::reply_overflow::{close_client, has_lost_reply};
@@ -78,6 +79,14 @@ impl Core {
         };
         waiter.stop_waiting(&mut self.keyspace.dbs);
         publish_ack_waiters(self);
+        let request = (waiter.command.id, waiter.command.request.args());
+        audit::report(
+            self,
+            request,
+            &waiter.session,
+            Context::TopLevel,
+            Stage::Unblocked(&out),
+        );
         if let Some(error) = error.filter(|_| waiter.session.forwarded.is_some()) {
             forwarded::decline_blocked(self, client, error);
         }

@@ -4,6 +4,7 @@
 
 use std::time::Instant;
 
+use almandine_acl::Context;
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::{Args, Cause, CommandError, CommandId, Flags, OwnedRequest, Traits};
 use almandine_protocol::Reply;
@@ -11,6 +12,7 @@ use almandine_storage::tier::Reads;
 
 use super::Caller;
 use super::admission::{Refusal, Request, Restrictions};
+use super::audit::{self, Stage};
 use super::blocked_clients::block;
 use super::command_feeds::finish_compound;
 use super::consistency::waits_for_writes;
@@ -197,6 +199,10 @@ impl Engine {
     }
 
     #[inline(always)]
+    #[expect(
+        clippy::too_many_lines,
+        reason = "the steps of one request are best read in their order"
+    )]
     pub(super) fn run_request(
         &mut self,
         requests: Requests<'_>,
@@ -226,6 +232,7 @@ impl Engine {
             Err(Refusal::Error(error)) if !self.is_passing(&error, command, args, session) => {
                 Err(error)
             }
+            Err(Refusal::Verifying) => Ok(Some(Stop::Fetching)),
             Err(_) => Ok(Some(Stop::Paused)),
         };
         match wait {
@@ -262,6 +269,10 @@ impl Engine {
         if matches!(stop, Some(Stop::Fetching | Stop::Paused)) {
             session.is_asking = was_asking;
             return stop;
+        }
+        if audit::is_watched(&self.core, id) {
+            let stage = stop.map_or(Stage::Replied(&out[start..]), |_| Stage::Blocked);
+            audit::report(&self.core, (id, args), session, Context::TopLevel, stage);
         }
         if self.core.has_tier() && self.core.params.tier_spill_all {
             spilling::spill_all(&mut self.core, session.db, command, args);
@@ -439,6 +450,15 @@ fn reject(
 ) {
     core.timer().interrupt_run(requests, session);
     session.is_asking &= session.transaction.is_some();
+    if let Some(id) = id {
+        audit::report(
+            core,
+            (id, args),
+            session,
+            Context::TopLevel,
+            Stage::Rejected(&error),
+        );
+    }
     let error = abort_transaction(core, args, error, session);
     core.stats.rejected(id, &error);
     let start = out.len();

@@ -9,6 +9,7 @@
 //! The other modules are components. Each keeps its own state private and borrows the [`Core`].
 
 mod admission;
+mod audit;
 mod authorizer;
 pub mod blocked_clients;
 mod busy_keys;

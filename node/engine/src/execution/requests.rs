@@ -29,7 +29,7 @@ pub enum Stop {
     Blocked,
     /// The next request must be retried later, for example after CLIENT PAUSE ends.
     Paused,
-    /// The next request must be retried once the session's cold values have been read.
+    /// The next request must be retried once the session's cold values have been read, or its token has been verified.
     Fetching,
     /// The connection must be closed once the replies are sent.
     Closing,

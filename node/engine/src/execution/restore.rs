@@ -1,13 +1,13 @@
 //! Runs a client's BACKUP REPLAY: one command of a recorded replication stream, applied as a replica would.
 
 use almandine_acl::Context;
-use almandine_catalog::{Args, Cause, CommandError, Flags, Traits, index};
+use almandine_catalog::{Args, Cause, CommandError, CommandId, Flags, Traits, index};
 use almandine_protocol::Reply;
 
 use super::core::Outcome;
 use super::routing::admit_slots;
 use super::slot_transfer::SlotTransfers;
-use super::{Caller, Core};
+use super::{Caller, Core, audit};
 use crate::clients::session::Session;
 use crate::commands::{Command, table};
 use crate::journal::Origin;
@@ -19,8 +19,8 @@ pub(super) fn replay(
     session: &mut Session,
     out: &mut Vec<u8>,
 ) {
-    let command = match admit(core, transfers, args, session) {
-        Ok(command) => command,
+    let (id, command) = match admit(core, transfers, args, session) {
+        Ok(admitted) => admitted,
         Err(error) => return Reply::new(out, session.version).error(error.text_bytes()),
     };
     // The large argument is known by its position in the outer request.
@@ -35,6 +35,7 @@ pub(super) fn replay(
         out.truncate(start);
         Reply::new(out, session.version).ok();
     }
+    audit::report_if_watched(core, (id, args), session, Context::TopLevel, &out[start..]);
     core.pending_wait = None;
     core.finish_command(session.db, args);
     core.keyspace.dbs.set_keeps_expired(true);
@@ -47,7 +48,7 @@ fn admit(
     transfers: &SlotTransfers,
     args: Args<'_>,
     session: &mut Session,
-) -> Result<&'static Command, CommandError> {
+) -> Result<(CommandId, &'static Command), CommandError> {
     let (id, command) = table::resolve_entry(args)?;
     index::check_arity(command, args.len())?;
     // PFCOUNT is replicated when it updates its cached result.
@@ -70,5 +71,5 @@ fn admit(
         return Err(Cause::TryAgain.error("Slots are being migrated"));
     }
     admit_slots(core, command, args, session)?;
-    Ok(command)
+    Ok((id, command))
 }

@@ -9,11 +9,12 @@
 
 use std::any::Any;
 use std::fmt;
-use std::sync::{Arc, OnceLock, mpsc};
+use std::sync::{Arc, OnceLock, Weak, mpsc};
 
 use almandine_catalog::params::{Params, ShutdownOptions};
 use almandine_cluster::frame::Publish;
 pub use almandine_cluster::switchover::SwitchoverRequest;
+use almandine_token::Check;
 
 use super::lazyfree::LazyfreeWorker;
 use crate::cluster::change::ClusterChange;
@@ -40,6 +41,10 @@ pub enum Effect {
     Rebind(Rebind),
     /// Reload the TLS certificates and keys if their files have changed.
     ReloadCertificates,
+    /// Verify a token, unless its client has disconnected meanwhile.
+    VerifyToken(Weak<Check>),
+    /// A token has an unknown key: load the issuer's keys again, if that is allowed already.
+    RefreshTokenKeys,
     /// Propose a cluster change. The result goes to `Engine::finish_cluster_request`.
     ChangeCluster(ClusterRequest),
     /// Send these messages to the subscribers of other nodes. The `Reservation` counts their bytes as queued.

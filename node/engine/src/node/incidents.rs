@@ -1,11 +1,12 @@
-//! The failovers, quarantined writes and pauses that a member has seen, for `almandine history` and the console.
+//! The failovers, quarantined writes, pauses and operators' orders that a member has seen, for `almandine history` and the console.
 
 use std::mem::discriminant;
 use std::sync::Arc;
 
+use almandine_audit::{Order, Record};
 use almandine_cluster::failover::FailoverRecord;
 use almandine_cluster::id::NodeId;
-use almandine_cluster::incident::{Event, Incident};
+use almandine_cluster::incident::{Author, Event, Incident};
 use almandine_cluster::topology::Site;
 use arc_swap::ArcSwap;
 
@@ -97,6 +98,25 @@ impl Node {
         if self.record(site.changed_ms, event.clone()) {
             tracing::info!(site_epoch = site.epoch, "{event}");
         }
+    }
+
+    pub(super) fn record_order(&self, order: Order, record: &Record, command: String) {
+        self.record_own(|node| {
+            let name = record.user.clone().unwrap_or_default();
+            let author = Author {
+                node,
+                user: match &record.subject {
+                    Some(subject) if *subject != name => format!("{name} ({subject})"),
+                    _ => name,
+                },
+                client: record.client.clone().unwrap_or_default(),
+                command,
+            };
+            match order {
+                Order::Role => Event::Order(author),
+                Order::Setting => Event::Setting(author),
+            }
+        });
     }
 
     fn record_own(&self, event: impl FnOnce(String) -> Event) {

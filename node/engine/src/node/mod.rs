@@ -1,11 +1,13 @@
 //! State shared by all threads of a node: parameters, clients and identity. Nothing here is written per command.
 
 pub mod alarm;
+pub mod audit;
 mod capabilities;
 pub mod effects;
 pub mod file_locks;
 pub mod incidents;
 pub mod lazyfree;
+pub mod login;
 pub mod persistence;
 mod progress;
 mod quarantine;
@@ -30,9 +32,11 @@ use almandine_cluster::topology::NodeLabel;
 use almandine_storage::compaction::IsSparse;
 use almandine_storage::{Databases, Layout, Rng, SlotOf};
 use almandine_tls::Tls;
+use almandine_token::Verifier;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
+use self::audit::Audit;
 use self::effects::{Effect, EffectSink, Shutdown};
 use self::file_locks::FileLocks;
 use self::incidents::Incidents;
@@ -57,6 +61,10 @@ pub struct Node {
     pub clients: Clients,
     /// ACL users and roles.
     pub accounts: Accounts,
+    /// The issuer's keys. `TokenActor` replaces them; the HTTP and Sentinel ports verify tokens without a message.
+    pub tokens: Verifier,
+    /// Every thread that serves clients adds records, and must not wait for the writer.
+    pub audit: Audit,
     /// How the process was started.
     pub process: ProcessContext,
     /// Applies to the next batch on every thread. `ConfigActor` starts the promotion pause before it publishes the
@@ -248,6 +256,8 @@ impl Node {
             indexes: IndexStatus::default(),
             traffic: Traffic::new(params.worker_threads()),
             accounts: Accounts::new(&params, commands),
+            tokens: Verifier::default(),
+            audit: Audit::new(&params, commands),
             params: ArcSwap::from_pointee(params),
             clients: Clients::default(),
             endpoint: EndpointCounters::default(),

@@ -3,12 +3,13 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use almandine_audit::AuditLog;
 use almandine_cluster::defect::{Defect, DefectKind};
 use almandine_cluster::health::DiskVitals;
 use almandine_cluster::view::Verdict;
 
 use super::Shared;
-use super::fields::Fields;
+use super::fields::{Fields, Figure};
 use crate::cluster::ClusterView;
 use crate::node::Node;
 use crate::replication::LinkState;
@@ -26,6 +27,10 @@ pub struct Health {
     pub certificate_expiry: Option<Duration>,
     pub disk: Option<DiskVitals>,
     pub fence_obstacle: Option<String>,
+    /// Empty without an audit log.
+    pub audit_counters: Vec<Figure>,
+    /// Empty without token login.
+    pub token_gauges: Vec<Figure>,
 }
 
 impl Health {
@@ -39,6 +44,7 @@ impl Health {
         if let Some(view) = shared.cluster_view {
             defects.extend(source(node, view).into_iter().chain(successor(node, view)));
         }
+        defects.extend(security(shared, now_ms));
         defects.extend(latest.defects.iter().cloned());
         defects.truncate(DEFECTS_MAX);
         for defect in &mut defects {
@@ -51,6 +57,12 @@ impl Health {
             certificate_expiry: validity.map(|it| it.not_after),
             disk: node.rehearsals.disk(),
             fence_obstacle: latest.fence_obstacle.as_deref().map(field_text),
+            audit_counters: node.audit.log.iter().flat_map(audit_counters).collect(),
+            token_gauges: Vec::from_iter(shared.params.accepts_tokens().then(|| Figure {
+                name: "token_keys",
+                help: "Signing keys of the token issuer that the node has.",
+                value: node.tokens.key_count() as u64,
+            })),
         }
     }
 
@@ -71,6 +83,9 @@ impl Health {
         if let Some(obstacle) = &self.fence_obstacle {
             out.text("site_fence_obstacle", obstacle);
         }
+        for figure in self.audit_counters.iter().chain(&self.token_gauges) {
+            out.number(figure.name, figure.value);
+        }
         out.number("defects", self.defects.len() as u64);
         for (number, defect) in self.defects.iter().enumerate() {
             let peer = defect.peer.map(|it| it.to_hex()).unwrap_or_default();
@@ -82,6 +97,22 @@ impl Health {
             out.text(&format!("defect{number}_text"), &defect.text);
         }
     }
+}
+
+fn audit_counters(log: &AuditLog) -> [Figure; 2] {
+    let counts = log.counts();
+    [
+        Figure {
+            name: "audit_records_written",
+            help: "Records written to the audit log.",
+            value: counts.written,
+        },
+        Figure {
+            name: "audit_records_dropped",
+            help: "Records that an output of the audit log lacks.",
+            value: counts.dropped,
+        },
+    ]
 }
 
 /// Client libraries split an INFO value that has a comma or an equals sign.
@@ -112,6 +143,24 @@ fn certificate(node: &Node, now_ms: i64) -> Option<Defect> {
         None => return None,
     };
     Some(Defect::new(DefectKind::Certificate, text))
+}
+
+fn security(shared: Shared<'_>, now_ms: i64) -> impl Iterator<Item = Defect> {
+    const RECENT_MS: i64 = 60_000;
+    let log = shared.node.audit.log.as_ref();
+    let last_loss_ms = log.and_then(|it| it.counts().last_loss_ms);
+    let faults = [
+        (
+            shared.params.accepts_tokens() && shared.node.tokens.key_count() == 0,
+            "has no keys of the token issuer, and refuses all tokens",
+        ),
+        (
+            last_loss_ms.is_some_and(|at| now_ms - at < RECENT_MS),
+            "has dropped audit records in the last minute",
+        ),
+    ];
+    let present = faults.into_iter().filter(|(applies, _)| *applies);
+    present.map(|(_, text)| Defect::new(DefectKind::Security, text))
 }
 
 fn source(node: &Node, view: &ClusterView) -> Option<Defect> {

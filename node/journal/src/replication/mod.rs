@@ -343,6 +343,14 @@ impl Replication {
         links.get(&id).is_some_and(|link| link.is_download())
     }
 
+    /// Whether the client with this ID is a link of any kind that has yet to get all of its snapshot.
+    pub fn awaits_snapshot(&self, id: u64) -> bool {
+        let links = &self.state.get().replicas;
+        links
+            .get(&id)
+            .is_some_and(|link| link.state() != ReplicaState::Online)
+    }
+
     /// The links that INFO lists, oldest first.
     pub fn replicas_and_downloads(&self) -> Vec<Arc<Replica>> {
         let links = &self.state.get().replicas;

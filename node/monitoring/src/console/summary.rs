@@ -62,6 +62,8 @@ pub struct Summary {
     pub(super) zone: String,
     uptime_s: u64,
     http_port: Option<u16>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_https: bool,
     /// Whether the HTTP port listens only on loopback addresses.
     is_http_local: bool,
     /// Why the node cannot do the work of its role.
@@ -107,6 +109,7 @@ impl Summary {
             version: VERSION.to_owned(),
             zone: truncated(&params.availability_zone),
             uptime_s: node.server.uptime.as_secs(),
+            is_https: params.http_tls,
             http_port: Some(params.http_port).filter(|port| *port != 0),
             is_http_local: params.http_bind.iter().all(|it| is_loopback(it)),
             problem: health::problem(phase, node).as_deref().map(truncated),

@@ -125,6 +125,7 @@ fn recorded(incident: &Incident) -> Event {
                 ..
             } => Severity::Info,
             incident::Event::Site { cause, .. } if cause != SiteCause::Promote => Severity::Info,
+            incident::Event::Order(_) | incident::Event::Setting(_) => Severity::Info,
             _ => Severity::Warn,
         },
         text: incident.event.to_string(),

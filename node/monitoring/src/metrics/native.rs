@@ -39,7 +39,7 @@ pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Expositi
     progress(&node.progress, out);
     backups(&node.persistence.state, out);
     container(out);
-    rehearsal(&node.health, out);
+    health(&node.health, out);
     if let Some(tier) = &node.tier {
         figures(&tier.gauges, &tier.counters, out);
     }
@@ -119,7 +119,8 @@ fn disk(disk: DiskVitals, out: &mut Exposition) {
     }
 }
 
-fn rehearsal(health: &Health, out: &mut Exposition) {
+fn health(health: &Health, out: &mut Exposition) {
+    figures(&health.token_gauges, &health.audit_counters, out);
     if let Some(vitals) = health.disk {
         disk(vitals, out);
     }

@@ -35,6 +35,7 @@ impl ConnectionActor {
                     owner.do_send(Forward {
                         from,
                         login,
+                        expires_ms: self.client.profile().token.as_ref().map(|it| it.expires_ms),
                         socket,
                         session,
                         unsent: self.outbox.take(),

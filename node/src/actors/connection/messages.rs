@@ -77,6 +77,8 @@ pub struct Attach {
 pub struct Forward {
     pub from: NodeId,
     pub login: Login,
+    /// The Unix time at which the token of that login expires.
+    pub expires_ms: Option<i64>,
     pub socket: OwnedSocket,
     pub session: Option<Box<Session>>,
     /// Replies that have not been sent yet.

@@ -64,7 +64,7 @@ pub use self::mailbox::ActorMailbox;
 use self::memory::BufferMemory;
 use self::messages::{Deliver, Move};
 use self::outbox::Outbox;
-pub(super) use self::pause::{wait_for_cold_values, wait_for_unpause};
+pub(super) use self::pause::{wait_for_fetch, wait_for_unpause};
 pub use self::probe_error::ProbeError;
 use self::scratch::Scratch;
 pub use self::socket::Socket;
@@ -458,7 +458,7 @@ impl ConnectionActor {
             Stop::Blocked => State::Blocked,
             Stop::Closing => State::Closing,
             Stop::Paused => self.start_pause(ctx),
-            Stop::Fetching => self.await_cold_values(ctx),
+            Stop::Fetching => self.await_fetch(ctx),
         };
     }
 

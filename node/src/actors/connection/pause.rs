@@ -1,4 +1,5 @@
-//! Suspends a connection during CLIENT PAUSE, a failover or startup, or while its cold values are read.
+//! Suspends a connection during CLIENT PAUSE, a failover or startup, or while its cold values are read or its token is
+//! verified.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -28,8 +29,8 @@ impl ConnectionActor {
                 || self.session.as_ref().is_some_and(|it| it.has_published))
     }
 
-    pub(super) fn await_cold_values(&mut self, ctx: &mut Context<Self>) -> State {
-        if let Some(done) = self.session.as_deref().map(wait_for_cold_values) {
+    pub(super) fn await_fetch(&mut self, ctx: &mut Context<Self>) -> State {
+        if let Some(done) = self.session.as_deref().map(wait_for_fetch) {
             ctx.spawn(
                 done.into_actor(self)
                     .map(|(), me, _| me.resume(State::Paused)),
@@ -63,13 +64,15 @@ pub(in crate::actors) async fn wait_for_unpause(node: Arc<Node>, client: u64) {
     let _ = tokio::time::timeout(remaining.max(RETRY), ended).await;
 }
 
-pub(in crate::actors) fn wait_for_cold_values(
-    session: &Session,
-) -> impl Future<Output = ()> + use<> {
+pub(in crate::actors) fn wait_for_fetch(session: &Session) -> impl Future<Output = ()> + use<> {
     let reads = [session.cold_reads.done(), session.parts.reads.done()];
+    let token_check = session.token_check.clone();
     async {
         for done in reads {
             done.await;
+        }
+        if let Some(check) = token_check {
+            check.done().await;
         }
     }
 }

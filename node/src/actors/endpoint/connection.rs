@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use almandine_audit::Via;
 use almandine_catalog::params::Params;
 use almandine_endpoint::{Piece, Relay};
 use almandine_engine::clients::reply_limit::client_memory_limit;
@@ -52,6 +53,8 @@ pub(super) struct Connection {
     outbox: Outbox,
     timer: Option<Pin<Box<Sleep>>>,
     role: DrainRole,
+    /// As last published in the profile of `client`.
+    token_expires_ms: Option<i64>,
     charge: MemoryCharge,
     _permit: ConnectionPermit,
 }
@@ -98,6 +101,11 @@ impl Connection {
         ));
         node.clients.add_entry(client.clone());
         let acl = node.accounts.acl();
+        // Every owner repeats this login, so the entry node records it.
+        if let Some(user) = tls.as_deref().and_then(|names| acl.first_enabled(names)) {
+            node.audit
+                .add_certificate_login(&client, &user.name, Via::Endpoint);
+        }
         let is_known = acl.allows_anonymous()
             || tls
                 .iter()
@@ -140,6 +148,7 @@ impl Connection {
             outbox: Outbox::default(),
             timer: None,
             role,
+            token_expires_ms: None,
             charge: MemoryCharge::new(Account::Clients, 0),
             _permit: permit,
         }
@@ -173,6 +182,7 @@ impl Connection {
         }
         let is_read_registered = self.read(now, task)?;
         self.advance(now, task);
+        self.publish_token();
         self.write(now, task)?;
         self.check_limits()?;
         self.inbox.charge.borrow_mut().set(0);
@@ -287,6 +297,15 @@ impl Connection {
             }
         }
         Ok(())
+    }
+
+    /// Lets the listener close the client when its token expires. No owner can, because each may have an older token.
+    fn publish_token(&mut self) {
+        let token = self.relay.token();
+        let expires_ms = token.map(|it| it.expires_ms);
+        if std::mem::replace(&mut self.token_expires_ms, expires_ms) != expires_ms {
+            self.client.profile().token = token.cloned();
+        }
     }
 
     /// Enforces the hard limits, and publishes what the listener and `maxmemory-clients` need for the others.

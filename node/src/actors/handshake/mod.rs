@@ -163,7 +163,8 @@ impl Handshakes {
     }
 }
 
-async fn run_handshake(
+/// Performs a handshake on the calling thread.
+pub(super) async fn run_handshake(
     Handshake {
         socket,
         session,

@@ -1,7 +1,7 @@
 //! Serves one HTTP connection. Requests are handled in order, and every step has a timeout.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,6 +14,9 @@ use super::connection_table::ConnectionEntry;
 use super::request::{self, BadRequest, HEAD_MAX, Method, Request};
 use super::response::{Response, Status};
 use super::routes::respond;
+use crate::actors::handshake::messages::Handshake;
+use crate::actors::handshake::run_handshake;
+use crate::actors::stream::{Stream, TLS_HANDSHAKE};
 
 /// How long a connection may stay without a request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,21 +40,43 @@ enum ReadError {
 /// Serves a connection until it closes.
 pub(super) async fn serve(
     context: Rc<HttpContext>,
-    mut stream: TcpStream,
-    peer: IpAddr,
+    socket: TcpStream,
+    peer: SocketAddr,
     mut entry: ConnectionEntry,
 ) {
     // An I/O error just closes the connection.
-    let _ = serve_requests(&context, &mut stream, peer, &mut entry).await;
+    if let Ok(mut stream) = negotiate(&context, socket).await {
+        let _ = serve_requests(&context, &mut stream, peer, &mut entry).await;
+    }
+}
+
+/// With `http-tls`, the first byte shows whether the client uses TLS. The handshake runs on this thread, so that a crowd
+/// on the data port cannot delay a probe, and the connection limit covers it.
+async fn negotiate(context: &HttpContext, socket: TcpStream) -> io::Result<Stream> {
+    socket.set_nodelay(true)?;
+    let mut first = [0];
+    if context.node.params().http_tls {
+        timeout(IDLE_TIMEOUT, socket.peek(&mut first)).await??;
+    }
+    let credentials = context.node.tls.current();
+    let Some(credentials) = credentials.filter(|_| first == [TLS_HANDSHAKE]) else {
+        return Ok(Stream::plain(socket));
+    };
+    let established = run_handshake(Handshake {
+        socket: socket.into_std()?.into(),
+        session: Box::new(credentials.accept_http().map_err(io::Error::other)?),
+        limit: HEAD_TIMEOUT,
+    })
+    .await?;
+    Stream::open(established.socket, Some(established.session))
 }
 
 async fn serve_requests(
     context: &HttpContext,
-    stream: &mut TcpStream,
-    peer: IpAddr,
+    stream: &mut Stream,
+    peer: SocketAddr,
     entry: &mut ConnectionEntry,
 ) -> io::Result<()> {
-    stream.set_nodelay(true)?;
     let mut bytes = Vec::new();
     loop {
         let request = match read_request(stream, &mut bytes).await {
@@ -65,7 +90,7 @@ async fn serve_requests(
             Err(ReadError::Invalid(error)) => return refuse(stream, error.into()).await,
         };
         entry.start_response();
-        let response = respond(context, &request, peer).await;
+        let response = respond(context, &request, peer, stream.is_secure()).await;
         let is_head = request.method == Method::Head;
         let response = response.encode(is_head, request.keep_alive);
         timeout(WRITE_TIMEOUT, stream.write_all(&response)).await??;
@@ -77,7 +102,7 @@ async fn serve_requests(
 }
 
 /// Reads the next request. Any input after it stays in `bytes`.
-async fn read_request(stream: &mut TcpStream, bytes: &mut Vec<u8>) -> Result<Request, ReadError> {
+async fn read_request(stream: &mut Stream, bytes: &mut Vec<u8>) -> Result<Request, ReadError> {
     if bytes.is_empty() {
         match timeout(IDLE_TIMEOUT, read(stream, bytes)).await {
             Ok(read) => read?,
@@ -98,7 +123,7 @@ async fn read_request(stream: &mut TcpStream, bytes: &mut Vec<u8>) -> Result<Req
         .unwrap_or(Err(ReadError::TimedOut))
 }
 
-async fn read(stream: &mut TcpStream, bytes: &mut Vec<u8>) -> Result<(), ReadError> {
+async fn read(stream: &mut Stream, bytes: &mut Vec<u8>) -> Result<(), ReadError> {
     let mut buf = [0; HEAD_MAX];
     match stream.read(&mut buf).await {
         Ok(0) | Err(_) => Err(ReadError::Closed),
@@ -109,7 +134,7 @@ async fn read(stream: &mut TcpStream, bytes: &mut Vec<u8>) -> Result<(), ReadErr
     }
 }
 
-async fn refuse(stream: &mut TcpStream, response: Response) -> io::Result<()> {
+async fn refuse(stream: &mut Stream, response: Response) -> io::Result<()> {
     let bytes = response.encode(false, false);
     timeout(WRITE_TIMEOUT, stream.write_all(&bytes)).await??;
     stream.shutdown().await?;

@@ -205,7 +205,7 @@ async fn accept(context: Rc<HttpContext>, listener: TcpListener) {
                 let shared = context.clone();
                 context
                     .connection_table
-                    .admit(|slot| connection::serve(shared, stream, peer.ip(), slot));
+                    .admit(|slot| connection::serve(shared, stream, peer, slot));
             }
             Err(error) => {
                 warn!(%error, "Cannot accept an HTTP connection");

@@ -1,6 +1,6 @@
 //! Routes and authorizes HTTP requests.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -23,6 +23,7 @@ const ALLOWED: &str = "Allow: GET, HEAD, OPTIONS";
 const CHALLENGE: &str = "WWW-Authenticate: Basic realm=\"Almandine\", charset=\"UTF-8\"";
 
 /// The endpoints other than health checks.
+#[derive(Clone, Copy)]
 enum Endpoint {
     Page,
     Status,
@@ -30,7 +31,19 @@ enum Endpoint {
     Metrics,
 }
 
-pub(super) async fn respond(context: &HttpContext, request: &Request, peer: IpAddr) -> Response {
+const ENDPOINTS: [(&str, Endpoint); 4] = [
+    ("/", Endpoint::Page),
+    ("/status.json", Endpoint::Status),
+    ("/diagnosis.json", Endpoint::Diagnosis),
+    (access::METRICS_PATH, Endpoint::Metrics),
+];
+
+pub(super) async fn respond(
+    context: &HttpContext,
+    request: &Request,
+    peer: SocketAddr,
+    is_secure: bool,
+) -> Response {
     let params = context.node.params();
     let is_known_host = |host: &String| access::is_allowed_host(host, &params);
     if !request.host.as_ref().is_none_or(is_known_host) {
@@ -55,30 +68,23 @@ pub(super) async fn respond(context: &HttpContext, request: &Request, peer: IpAd
             Err(reason) => Response::line(Status::BAD_REQUEST, reason),
         };
     }
-    let endpoint = match request.path.as_str() {
-        "/" => Endpoint::Page,
-        "/status.json" => Endpoint::Status,
-        "/diagnosis.json" => Endpoint::Diagnosis,
-        "/metrics" => Endpoint::Metrics,
-        _ => {
-            let line =
-                "not found; try /, /metrics, /healthz, /readyz, /active, /primary or /replica";
-            return Response::line(Status::NOT_FOUND, line);
-        }
+    let Some(&(path, endpoint)) = ENDPOINTS.iter().find(|(path, _)| *path == request.path) else {
+        let line = "not found; try /, /metrics, /healthz, /readyz, /active, /primary or /replica";
+        return Response::line(Status::NOT_FOUND, line);
     };
+    // Without a challenge, a browser sends no password.
+    if params.http_tls && !is_secure {
+        let line = "use https://; only the health checks are available over plain HTTP";
+        return Response::line(Status::BAD_REQUEST, line);
+    }
     if request.method == Method::Options {
         return Response {
             extra_headers: &[ALLOWED],
             ..Response::text(Status::OK, PLAIN, String::new())
         };
     }
-    match access::access(
-        &params,
-        &context.node.accounts.acl(),
-        peer,
-        request.authorization.as_deref(),
-    ) {
-        Access::Granted => render(context, request, peer, endpoint).await,
+    match access::access(&context.node, peer, path, request.authorization.as_deref()) {
+        Access::Granted => render(context, request, peer.ip(), endpoint).await,
         Access::NeedsPassword => Response {
             extra_headers: &[CHALLENGE],
             ..Response::line(

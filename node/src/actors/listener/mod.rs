@@ -22,6 +22,7 @@ use std::time::Duration;
 use actix::{
     Actor, ActorContext, AsyncContext, Context, Handler, Recipient, SpawnHandle, WrapFuture,
 };
+use almandine_audit::Via;
 use almandine_catalog::params::Params;
 use almandine_engine::acl::Login;
 use almandine_engine::clients::session::Session;
@@ -399,7 +400,10 @@ impl WorkerAssignment {
                     drop(grant);
                     let mut session = Box::new(Session::new(client, Login::new(&node.accounts)));
                     // A client certificate authenticates the user that it names.
-                    session.authenticate_by_certificate(&node.accounts);
+                    if let Some(user) = session.authenticate_by_certificate(&node.accounts) {
+                        node.audit
+                            .add_certificate_login(&session.client, &user.name, Via::Data);
+                    }
                     ConnectionActor::new(
                         node,
                         connections,

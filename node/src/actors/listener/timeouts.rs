@@ -1,4 +1,5 @@
-//! Closes idle clients and clients that exceed their output buffer limit. `ListenerActor` checks once a second.
+//! Closes idle clients, clients that exceed their output buffer limit, and those whose token has expired.
+//! `ListenerActor` checks once a second.
 
 use std::sync::atomic::Ordering;
 
@@ -16,6 +17,11 @@ pub(in crate::actors) fn close_overdue(node: &Node, now_ms: i64) {
         .into_iter()
         .chain(node.clients.entries())
     {
+        if has_expired_token(node, &client, now_ms) {
+            debug!(client = client.id, "Closing client whose token has expired");
+            client.kill();
+            continue;
+        }
         // Replication links have separate timeouts.
         if client.profile().peer != Peer::Client {
             continue;
@@ -31,6 +37,12 @@ pub(in crate::actors) fn close_overdue(node: &Node, now_ms: i64) {
             client.kill();
         }
     }
+}
+
+/// A link cannot send a newer token. It may finish its snapshot, which could otherwise start again for ever.
+fn has_expired_token(node: &Node, client: &Client, now_ms: i64) -> bool {
+    let expires_ms = client.profile().token.as_ref().map(|it| it.expires_ms);
+    expires_ms.is_some_and(|at| at <= now_ms) && !node.replication.awaits_snapshot(client.id)
 }
 
 /// Returns whether the client has exceeded `timeout`.

@@ -27,6 +27,7 @@ use crate::actors::shard::messages::Flushed;
 use crate::actors::shard::search::Inquire;
 use crate::actors::site::{PollSite, SiteActor};
 use crate::actors::task;
+use crate::actors::token::{Refresh, TokenActor, Verify};
 
 /// The actors that carry out effects. `NodeActor` sets each address once, as it starts the actor.
 #[derive(Debug, Default)]
@@ -40,6 +41,8 @@ pub(super) struct Addresses {
     /// The command thread, once it has loaded its data.
     pub(super) shard: OnceLock<Addr<ShardActor>>,
     pub(super) handshakes: OnceLock<Handshakes>,
+    /// Set only if `token-issuer` is configured.
+    pub(super) token: OnceLock<Addr<TokenActor>>,
     pub(super) replication: OnceLock<Addr<ReplicationActor>>,
     /// Set only if `sentinel-port` is configured.
     pub(super) sentinel: OnceLock<Addr<SentinelActor>>,
@@ -77,6 +80,8 @@ impl Addresses {
             }),
             Effect::Rebind(request) => send_to(&self.root, |to| to.do_send(RebindRequest(request))),
             Effect::ReloadCertificates => self.handshakes.get().is_some_and(Handshakes::reload),
+            Effect::VerifyToken(check) => send_to(&self.token, |to| to.do_send(Verify(check))),
+            Effect::RefreshTokenKeys => send_to(&self.token, |to| to.do_send(Refresh)),
             Effect::ChangeCluster(request) => {
                 send_to(&self.config, |to| to.do_send(ChangeCluster(request)))
             }

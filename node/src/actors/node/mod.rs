@@ -50,6 +50,7 @@ use super::shard::link::ShardLink;
 use super::shard::messages::{Load, Serve};
 use super::site::{self, SiteActor};
 use super::tier::TierActor;
+use super::token::{self, TokenActor};
 use crate::actors::connection::workers::Worker;
 use crate::actors::shard::messages::Recovered;
 use crate::actors::task;
@@ -68,6 +69,7 @@ pub struct NodeActor {
     /// The command thread, where replication runs too.
     command_thread: Option<ArbiterHandle>,
     membership: Option<Membership>,
+    token_source: Option<token::Source>,
     seed: u64,
     transport: Transport,
     config: Option<Addr<ConfigActor>>,
@@ -100,6 +102,7 @@ impl NodeActor {
         node: Arc<Node>,
         (sockets, http): (Sockets, http::Sockets),
         membership: Option<Membership>,
+        token_source: Option<token::Source>,
         transport: Transport,
     ) -> Self {
         let addresses = Arc::new(Addresses::default());
@@ -118,6 +121,7 @@ impl NodeActor {
             http_thread: None,
             command_thread: None,
             membership,
+            token_source,
             transport,
             config: None,
 
@@ -155,6 +159,19 @@ impl NodeActor {
             let actor = HistoryActor::load(self.node.clone(), guard(Child::History));
             register(&self.addresses.history, &actor.start());
         }
+    }
+
+    fn start_tokens(&mut self, me: &Addr<Self>) {
+        let Some(source) = self.token_source.take() else {
+            return;
+        };
+        let (node, arbiter) = (self.node.clone(), Arbiter::new());
+        let exit_guard = ExitGuard::new(Child::Token, me.clone().recipient());
+        let actor = TokenActor::start_in_arbiter(&arbiter.handle(), move |_| {
+            TokenActor::new(node, source, exit_guard)
+        });
+        register(&self.addresses.token, &actor);
+        self.arbiters.push(arbiter);
     }
 
     fn start_config(&mut self, me: &Addr<Self>) {
@@ -421,6 +438,7 @@ impl Actor for NodeActor {
             return System::current().stop_with_code(1);
         }
         self.start_health(&me);
+        self.start_tokens(&me);
         self.start_config(&me);
         if let Some((host, port)) = &self.node.params().replicaof {
             self.node

@@ -23,6 +23,7 @@ use almandine_cluster::view::Verdict;
 use almandine_engine::acl::{self, Login};
 use almandine_engine::commands::table;
 use almandine_engine::node::Node;
+use almandine_engine::process::moment::now_ms;
 use almandine_forwarding::wire::{Hello, Request, Response};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
@@ -114,6 +115,7 @@ impl Handler<Forward> for OwnerActor {
         let Forward {
             from,
             login,
+            expires_ms,
             socket,
             session,
             unsent,
@@ -139,7 +141,7 @@ impl Handler<Forward> for OwnerActor {
             tokio::select! {
                 result = carried => debug!(?result, "The link from the other site has closed"),
                 () = wait_until_unpaired(&node) => {}
-                () = wait_until_revoked(&node, login) => debug!("The user of a link from the other site has lost its access"),
+                () = wait_until_revoked(&node, login, expires_ms) => debug!("The user of a link from the other site has lost its access"),
             }
             drop(permit);
         });
@@ -157,7 +159,7 @@ async fn wait_until_unpaired(node: &Node) {
 }
 
 /// Returns once the link's user could not open the link again. A new password does not count, so that it can be rotated.
-async fn wait_until_revoked(node: &Node, mut login: Login) {
+async fn wait_until_revoked(node: &Node, mut login: Login, expires_ms: Option<i64>) {
     let may_run = |login: &Login, name: &str| {
         let words = Vec::from_iter(name.split('|').map(str::as_bytes));
         let request = OwnedRequest::new(words.into_iter());
@@ -175,6 +177,7 @@ async fn wait_until_revoked(node: &Node, mut login: Login) {
     };
     while login.refresh(&node.accounts)
         && login.user().is_enabled
+        && expires_ms.is_none_or(|at| now_ms() < at)
         && ["cluster|sitelink", "psync", "acl|setuser"]
             .iter()
             .all(|name| may_run(&login, name))

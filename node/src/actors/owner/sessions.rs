@@ -25,7 +25,7 @@ use tokio_util::either::Either;
 
 use super::outbox::{Held, Outbox};
 use super::transport::{Delivery, InTransit};
-use crate::actors::connection::{wait_for_cold_values, wait_for_unpause, yield_to_runtime};
+use crate::actors::connection::{wait_for_fetch, wait_for_unpause, yield_to_runtime};
 use crate::actors::shard::handle::LocalEngine;
 use crate::actors::task::{self, AbortOnDrop};
 
@@ -76,7 +76,7 @@ struct Hosted {
 /// A batch that has not started.
 struct Waiting {
     batch: Batch,
-    /// It waits for cold values otherwise.
+    /// It waits for cold values or a token check otherwise.
     is_paused: bool,
     /// Signals when to try again.
     _retry: AbortOnDrop,
@@ -359,7 +359,7 @@ impl Sessions {
                 return self.queue(attachment, None, barrier);
             }
             Step::Paused => Either::Left(wait_for_unpause(self.node.clone(), session.id())),
-            Step::Fetching => Either::Right(wait_for_cold_values(session)),
+            Step::Fetching => Either::Right(wait_for_fetch(session)),
         };
         let signaller = Signaller(attachment, self.signaller.clone());
         let is_paused = matches!(ready, Either::Left(_));

@@ -2,9 +2,11 @@ package main
 
 import (
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/auth"
 )
 
 type goRedis struct{ redis.UniversalClient }
@@ -108,5 +110,32 @@ func countForever(port string) {
 		} else {
 			fmt.Println("go-redis", value)
 		}
+	}
+}
+
+// A tokenFile gives the listener of each connection every new token in a file.
+type tokenFile string
+
+func (path tokenFile) Subscribe(listener auth.CredentialsListener) (auth.Credentials, auth.UnsubscribeFunc, error) {
+	read := func() string { return string(must(os.ReadFile(string(path)))) }
+	first := read()
+	go func() {
+		for last := first; ; time.Sleep(50 * time.Millisecond) {
+			if token := read(); token != last {
+				last = token
+				listener.OnNext(auth.NewBasicCredentials("app", token))
+			}
+		}
+	}()
+	return auth.NewBasicCredentials("app", first), func() error { return nil }, nil
+}
+
+// countWithTokens panics if a request fails, or if its first connection closes.
+func countWithTokens(path, port string) {
+	client := redis.NewClient(&redis.Options{Addr: "127.0.0.1:" + port, StreamingCredentialsProvider: tokenFile(path)})
+	first := must(client.ClientID(ctx).Result())
+	for ; ; time.Sleep(20 * time.Millisecond) {
+		fmt.Println("go-redis", must(client.Incr(ctx, "go-redis").Result())-1)
+		expect(false, must(client.Do(ctx, "CLIENT", "LIST", "ID", first).Text()) == "")
 	}
 }

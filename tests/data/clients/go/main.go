@@ -3,6 +3,7 @@
 //	go-clients LIBRARY,... MODE PORT...   see src/clients/programs.rs
 //	go-clients append NAME PORT KEYS      see src/scaling/libraries.rs
 //	go-clients count PORT                 see suites/endpoint/restarts.rs
+//	go-clients tokens FILE PORT           see suites/security/token_clients.rs
 package main
 
 import (
@@ -56,6 +57,9 @@ func main() {
 	}
 	if os.Args[1] == "count" {
 		countForever(os.Args[2])
+	}
+	if os.Args[1] == "tokens" {
+		countWithTokens(os.Args[2], os.Args[3])
 	}
 	servers := deployment{mode: os.Args[2]}
 	for _, port := range os.Args[3:] {

@@ -63,8 +63,8 @@ pub(super) fn getuser(call: &mut NodeCall<'_>) -> CommandResult {
         reply.null();
         return Ok(());
     };
-    let fields = 3 + field_count(root);
-    reply.map(fields + usize::from(!user.roles.is_empty()));
+    let (fields, tokens) = (3 + field_count(root), user.token_rules());
+    reply.map(fields + usize::from(!user.roles.is_empty()) + usize::from(!tokens.is_empty()));
     reply.bulk(b"flags");
     let flags = user.flags();
     reply.set(flags.len());
@@ -80,6 +80,13 @@ pub(super) fn getuser(call: &mut NodeCall<'_>) -> CommandResult {
         reply.bulk(b"roles");
         reply.array(user.roles.len());
         user.roles.iter().for_each(|role| reply.bulk(role));
+    }
+    if !tokens.is_empty() {
+        reply.bulk(b"tokens");
+        reply.array(tokens.len());
+        tokens
+            .iter()
+            .for_each(|it| reply.bulk(it.text().as_bytes()));
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! CLIENT RESERVE and CLIENT MEMBER, with which members and operator tools open their connections.
 
 use almandine_acl::member::{self, MEMBER_USER};
+use almandine_audit::{Event, Outcome, Record, text};
 use almandine_catalog::CommandError;
 
 use crate::commands::connection::record_auth_failure;
@@ -23,8 +24,19 @@ pub(super) fn login(call: &mut NodeCall<'_>) -> CommandResult {
             let challenge = call.session.challenge.take().map(|it| it.to_string());
             let is_valid =
                 |it: &String| member::is_valid(call.params, myself, it.as_bytes(), call.args.at(2));
-            let user = challenge.filter(is_valid);
-            let Some(user) = user.and_then(|_| member::user(table::index())) else {
+            let user = challenge
+                .filter(is_valid)
+                .and_then(|_| member::user(table::index()));
+            call.services.audit().add(|| Record {
+                // Members log in to each other for every rehearsal.
+                event: user.as_ref().map_or(Event::Login, |_| Event::Inspection),
+                user: Some(text(MEMBER_USER)),
+                command: Some(call.command.name),
+                method: Some("cluster-secret"),
+                result: user.as_ref().map_or(Outcome::Denied, |_| Outcome::Ok),
+                ..call.session.client.audit_record()
+            });
+            let Some(user) = user else {
                 record_auth_failure(call, MEMBER_USER);
                 return Err(CommandError::new(
                     "WRONGPASS invalid proof of the cluster secret",

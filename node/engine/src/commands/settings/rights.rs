@@ -91,8 +91,6 @@ fn deny(call: &NodeCall<'_>, command: &Command, denial: Denial) -> CommandError 
         client: describe(client, &client.profile(), call.now_ms, bytes),
         at_ms: call.now_ms,
     };
-    call.services
-        .accounts()
-        .record_denial(event, call.params.acllog_max_len);
+    call.services.record_denial(event, command.name, client);
     user.denial_error(denial, command)
 }

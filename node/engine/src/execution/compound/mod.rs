@@ -17,6 +17,7 @@ use almandine_lua::{LogLevel, LuaVm, Step};
 use almandine_protocol::{Reply, Version};
 use tracing::{debug, info, warn};
 
+use super::audit;
 use super::blocked_clients::BlockedClients;
 use super::compound::script_calls::{acl_check_cmd, admit_script};
 use super::eviction::{Eviction, EvictionProgress};
@@ -114,7 +115,7 @@ impl Compounds<'_> {
                 execution.queue = queue.into_iter();
             }
             Compound::Script(script) => {
-                execution.script = self.start_script(script, None, session, out);
+                execution.script = self.start_script(script, session, out);
             }
         }
         let writes = self.core.keyspace.changes.writes.as_ref();
@@ -175,7 +176,7 @@ impl Compounds<'_> {
             },
             Some(Compound::Script(script)) => Execution {
                 queue: Vec::new().into_iter(),
-                script: self.start_script(script, None, session, out),
+                script: self.start_script(script, session, out),
                 started: self.core.stats.now(),
             },
         };
@@ -237,12 +238,15 @@ impl Compounds<'_> {
             out,
         );
         if let Some(Compound::Script(script)) = self.core.compound.take() {
-            execution.script = self.start_script(script, Some(queued), session, out);
-            if let Some(run) = &mut execution.script {
-                run.reply_start = reply_start;
+            let mut run = self.start_script(script, session, out);
+            match &mut run {
+                Some(run) => (run.queued, run.reply_start) = (Some(queued), reply_start),
+                None => self.audit_queued(&queued, session, &out[reply_start..]),
             }
+            execution.script = run;
             return;
         }
+        self.audit_queued(&queued, session, &out[reply_start..]);
         self.core.keyspace.finish_command(db, args);
         let spliced = session.spliced.len_from(reply_start);
         self.record_queued(
@@ -252,6 +256,12 @@ impl Compounds<'_> {
             out.len() - reply_start + spliced,
         );
         self.bound_replies(session, out, reply_start);
+    }
+
+    #[inline]
+    fn audit_queued(&self, queued: &Queued, session: &Session, reply: &[u8]) {
+        let request = (queued.id, queued.request.args());
+        audit::report_if_watched(self.core, request, session, Context::Multi, reply);
     }
 
     /// Checks a transaction's replies after the one at `reply_start`. Beyond the limit the rest runs without replies.
@@ -294,7 +304,6 @@ impl Compounds<'_> {
     fn start_script(
         &mut self,
         script: Script,
-        queued: Option<Queued>,
         session: &mut Session,
         out: &mut Vec<u8>,
     ) -> Option<ScriptRun> {
@@ -312,7 +321,7 @@ impl Compounds<'_> {
         vm.limit_result(session.reply_end);
         Some(ScriptRun {
             vm,
-            queued,
+            queued: None,
             reply_start: out.len(),
             lacks_memory,
             has_written: false,
@@ -381,6 +390,7 @@ impl Compounds<'_> {
         self.core.scripting.lua(run.script.dialect).put(run.vm);
         session.is_asking = false;
         if let Some(queued) = run.queued {
+            self.audit_queued(&queued, session, &out[run.reply_start..]);
             self.record_queued(&queued, execution, session, out.len() - run.reply_start);
             self.bound_replies(session, out, run.reply_start);
         }

@@ -11,6 +11,7 @@ use crate::clients::session::Session;
 use crate::cluster::databases::home;
 use crate::commands::{Command, table};
 use crate::execution::admission::{check_stale_data, check_writable};
+use crate::execution::audit;
 use crate::execution::routing::{admit_slots, first_slot};
 use crate::execution::{Caller, Core};
 use crate::scripting::Script;
@@ -82,6 +83,7 @@ impl Compounds<'_> {
         self.core
             .execute(Caller::Script, command, args, session, reply);
         session.reply_end = reply_end;
+        audit::report_if_watched(self.core, (id, args), session, Context::Lua, reply);
         if reply.len() > reply_max {
             reply.clear();
             session.spliced.truncate(0);

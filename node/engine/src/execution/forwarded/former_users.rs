@@ -35,6 +35,10 @@ impl FormerUsers {
                 !new.is_enabled
                     || (old.is_nopass && !new.is_nopass)
                     || old.passwords().iter().any(|it| !new.accepts_password(it))
+                    || old
+                        .token_rules()
+                        .iter()
+                        .any(|it| !new.has_token_rule(it.text()))
             };
             if self.acl.current_version_of(old).is_some_and(accepts_less) {
                 self.replaced.push_back((now_ms, old.clone()));

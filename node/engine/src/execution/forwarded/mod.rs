@@ -344,6 +344,12 @@ fn prepare(
     }
     let state = transfer::forwarded(session);
     state.heard = None;
+    // Only the entry node knows the latest token, so it closes an idle client. One of an earlier release does not.
+    state.is_refused |= !is_empty
+        && state
+            .reported
+            .credentials
+            .have_expired(core.keyspace.now_ms);
     let is_refused = state.is_refused;
     if !state.scripts.is_empty() && !core.has_suspended_script() {
         transfer::cache_scripts(core, session);

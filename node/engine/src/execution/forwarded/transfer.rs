@@ -131,12 +131,16 @@ pub(super) fn changes(core: &Core, session: &Session) -> Option<Box<Changes>> {
         watch: *watch,
     };
     let is_reset = subscription_changes.contains(&SubscriptionChange::Cleared);
-    let credentials = match profile.password {
-        Some(hash) => Some(Credentials::Password {
+    let credentials = match (profile.password, &profile.token) {
+        (_, Some(login)) => Some(Credentials::Token {
+            user: profile.user.clone(),
+            login: login.clone(),
+        }),
+        (Some(hash), None) => Some(Credentials::Password {
             user: profile.user.clone(),
             sha256: hash.to_string(),
         }),
-        None => is_reset.then_some(Credentials::Anonymous),
+        (None, None) => is_reset.then_some(Credentials::Anonymous),
     };
     let transaction = match (&session.transaction, reported.queued) {
         (None, _) => reported
@@ -290,15 +294,28 @@ fn log_in(
     login: wire::Login,
 ) -> Option<()> {
     session.login = Login::new(&core.node.accounts);
-    let (mut name, mut password) = (DEFAULT_USER, None);
-    if let Credentials::Password { user, sha256 } = credentials {
-        let hash = PasswordHash::from_hex(sha256.as_bytes())?;
-        let found = find_user(core, session, user, login, |it| it.accepts_password(&hash))?;
-        session.login.set_user(found);
-        (name, password) = (user, Some(hash));
-    }
+    let (user, password, token) = match credentials {
+        Credentials::Initial | Credentials::Anonymous => (None, None, None),
+        Credentials::Password { user, sha256 } => {
+            let hash = PasswordHash::from_hex(sha256.as_bytes())?;
+            let found = find_user(core, session, user, login, |it| it.accepts_password(&hash))?;
+            (Some(found), Some(hash), None)
+        }
+        // An earlier owner has verified the token, so a failover needs neither the issuer nor its keys.
+        Credentials::Token { user, login: token } => {
+            let found = find_user(core, session, user, login, |it| {
+                it.has_token_rule(&token.rule)
+            });
+            let found = found.filter(|_| core.params.accepts_tokens())?;
+            (Some(found), None, Some(token.clone()))
+        }
+    };
     let mut profile = session.client.profile();
-    (profile.user, profile.password) = (name.to_vec(), password);
+    profile.user = user.as_ref().map_or(DEFAULT_USER, |it| &it.name).to_vec();
+    (profile.password, profile.token) = (password, token);
+    if let Some(user) = user {
+        session.login.set_user(user);
+    }
     Some(())
 }
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 const MODES: [&str; 3] = ["standalone", "group", "cluster"];
 /// Values that enable the optional parts of the templates.
-const OPTIONS: &str = "tls.existingSecret=tls,auth.existingSecret=auth,serviceMonitor.enabled=true,\
+const OPTIONS: &str = "tls.existingSecret=tls,tls.http=true,auth.metricsPasswordKey=metrics,auth.existingSecret=auth,serviceMonitor.enabled=true,\
     failureDomain=zone,persistence.storageClass=fast,podLabels.a=b,podAnnotations.a=b,nodeSelector.a=b,\
     extraVolumes[0].name=acl,extraVolumes[0].secret.secretName=acl,extraVolumeMounts[0].name=acl,extraVolumeMounts[0].mountPath=/acl,\
     tolerations[0].operator=Exists,imagePullSecrets[0].name=registry,priorityClassName=high,\
@@ -106,6 +106,7 @@ fn invalid_values_are_rejected() {
             "a group or a cluster",
         ),
         ("standby.tls.clientCertificate=true", "existingSecret"),
+        ("tls.http=true", "tls.existingSecret"),
         ("resources.requests.memory=4Gi", "set both"),
         ("resources.requests.memory=512m", "thousandths"),
         ("config.port=7000", "managed by the chart"),
@@ -136,6 +137,24 @@ fn config_values_become_flags() {
         "--dbfilename $$(A)",
     ] {
         assert!(flags.contains(flag), "{flag}: {flags}");
+    }
+}
+
+#[test]
+#[ignore = "needs Helm"]
+fn probes_and_scrapes_use_https_and_the_metrics_user() {
+    let values = "tls.existingSecret=tls,tls.http=true,serviceMonitor.enabled=true";
+    let yaml = Chart::find().helm(&["template", "--set", values]).success();
+    assert_eq!(yaml.matches("scheme: HTTPS").count(), 3);
+    // The check runs before the Secret has the password.
+    assert_eq!(yaml.matches("/auth/metrics-password").count(), 1);
+    for text in [
+        "--http-tls",
+        "scheme: https",
+        "key: \"metrics-password\"",
+        "username: bWV0cmljcw==",
+    ] {
+        assert!(yaml.contains(text), "{text}");
     }
 }
 

@@ -37,11 +37,16 @@ auth:
   existingSecret: ""
   passwordKey: password
   clusterSecretKey: cluster-secret
+  # The key of a password that opens only the metrics. If empty, a generated Secret gets one for the ServiceMonitor;
+  # with existingSecret, the ServiceMonitor then scrapes as the default user.
+  metricsPasswordKey: ""
 
 tls:
   # A Secret with tls.crt, tls.key and ca.crt. If set, clients, replication and the bus use only TLS.
   existingSecret: ""
   requireClientCertificates: false
+  # HTTPS for the console, the metrics and the probes. Recommended; scrapers that use plain HTTP stop working.
+  http: false
 
 # Each node's availability-zone. none; host: the name of its Kubernetes node; zone: the pod's
 # topology.kubernetes.io/zone label. With host or zone, the scheduler must also spread the pods evenly over them.
@@ -151,6 +156,8 @@ hooks:
 serviceMonitor:
   enabled: false
   interval: 15s
+  # With tls.http, the name that Prometheus expects in the certificate. If empty, NAME.NAMESPACE.svc.
+  serverName: ""
   labels: {}
 
 # The name of the StatefulSet, and the prefix of all other names. By default it is derived from the release's name.

@@ -135,3 +135,10 @@ securityContext: {{- toYaml $security | nindent 2 }}
 {{- end -}}
 {{- toYaml $flags -}}
 {{- end -}}
+
+{{/* The key of the metrics' password in the Secret. Empty if there is none, or if the image is too old to read it. */}}
+{{- define "almandine.metricsPasswordKey" -}}
+{{- $release := regexFind "^v?[0-9]+\\.[0-9]+\\.[0-9]+" (toString .Values.image.tag) | default .Chart.AppVersion -}}
+{{- $isGenerated := and .Values.serviceMonitor.enabled (not .Values.auth.existingSecret) (semverCompare ">=0.8.9" $release) -}}
+{{- .Values.auth.metricsPasswordKey | default (ternary "metrics-password" "" $isGenerated) -}}
+{{- end -}}

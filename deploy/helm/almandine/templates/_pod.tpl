@@ -6,6 +6,12 @@ save: ""
 http-port: 9121
 # The kubelet probes the pod's first address, which may be IPv6.
 http-bind: "* -::*"
+{{- if .Values.tls.http }}
+http-tls: true
+{{- end }}
+{{- with include "almandine.metricsPasswordKey" . }}
+http-metrics-password-file: /auth/{{ . }}
+{{- end }}
 requirepass-file: /auth/{{ .Values.auth.passwordKey }}
 requirepass-accepted-file: /auth/{{ .Values.auth.passwordKey }}-accepted
 {{- if ne .Values.mode "standalone" }}
@@ -73,6 +79,7 @@ sentinel-tls-only: true
 {{- define "almandine.pod" -}}
 {{- $name := include "almandine.name" . -}}
 {{- $hasPeers := ne .Values.mode "standalone" -}}
+{{- $scheme := .Values.tls.http | default false | ternary ", scheme: HTTPS" "" -}}
 {{- $standbySecrets := dict "standby" (.Values.standby).existingSecret "standby-tls" ((.Values.standby).tls).existingSecret -}}
 {{- $parameters := include "almandine.parameters" . | fromYaml -}}
 {{- range $key, $value := .Values.config }}{{ $_ := set $parameters $key $value }}{{ end -}}
@@ -165,12 +172,12 @@ spec:
         - {name: http, containerPort: 9121}
       # Unlike /readyz, /healthz passes while the node loads or syncs, however long that takes.
       startupProbe:
-        httpGet: {path: /healthz, port: http}
+        httpGet: {path: /healthz, port: http{{ $scheme }}}
         periodSeconds: 2
         timeoutSeconds: 2
         failureThreshold: 150
       livenessProbe:
-        httpGet: {path: /healthz, port: http}
+        httpGet: {path: /healthz, port: http{{ $scheme }}}
         periodSeconds: 10
         timeoutSeconds: 5
         failureThreshold: 6
@@ -178,7 +185,7 @@ spec:
         terminationGracePeriodSeconds: 10
       # A restarted replica holds up a rolling update until another pod may stop. The primary keeps the Services reachable.
       readinessProbe:
-        httpGet: {path: "/readyz?route", port: http}
+        httpGet: {path: "/readyz?route", port: http{{ $scheme }}}
         periodSeconds: 2
         timeoutSeconds: 2
         {{- if $hasPeers }}

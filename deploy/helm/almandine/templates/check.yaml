@@ -6,7 +6,7 @@ those may be missing or broken until this very installation or upgrade.
 {{- $name := include "almandine.name" . -}}
 {{- $parameters := include "almandine.parameters" . | fromYaml -}}
 {{- range $key, $value := .Values.config }}{{ $_ := set $parameters $key $value }}{{ end -}}
-{{- $parameters = omit $parameters "include" "requirepass-file" "requirepass-accepted-file" "masterauth-file" "cluster-secret-file" "cluster-secret-accepted-file" "standby-password-file" -}}
+{{- $parameters = omit $parameters "include" "requirepass-file" "requirepass-accepted-file" "masterauth-file" "cluster-secret-file" "cluster-secret-accepted-file" "standby-password-file" "http-metrics-password-file" -}}
 {{- $maxmemory := include "almandine.maxmemory" . -}}
 {{- /* If ready pods are known to get less memory, they must be checked. A later rollback may find them broken. */ -}}
 {{- $isLowered := include "almandine.lowersMaxmemory" . -}}

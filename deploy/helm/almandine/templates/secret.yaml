@@ -7,7 +7,7 @@ metadata:
   # Outlives the release, as the volumes do.
   annotations: {helm.sh/resource-policy: keep}
 data:
-  {{- range list .Values.auth.passwordKey .Values.auth.clusterSecretKey | uniq }}
+  {{- range list .Values.auth.passwordKey .Values.auth.clusterSecretKey (include "almandine.metricsPasswordKey" .) | compact | uniq }}
   {{ quote . }}: {{ dig "data" . (randAlphaNum 32 | b64enc) $live | quote }}
   {{- end }}
 {{- end }}

@@ -1,5 +1,6 @@
 {{- if .Values.serviceMonitor.enabled -}}
 {{- $name := include "almandine.name" . -}}
+{{- $metricsKey := include "almandine.metricsPasswordKey" . -}}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
@@ -13,14 +14,20 @@ spec:
     # Only the headless Service has this port, so each pod is scraped once, whether or not it is ready.
     - port: http-metrics
       interval: {{ .Values.serviceMonitor.interval }}
+      {{- if .Values.tls.http }}
+      scheme: https
+      tlsConfig:
+        ca: {secret: {name: {{ quote .Values.tls.existingSecret }}, key: ca.crt}}
+        serverName: {{ .Values.serviceMonitor.serverName | default (printf "%s.%s.svc" $name .Release.Namespace) | quote }}
+      {{- end }}
       basicAuth:
         username: {name: {{ $name }}-metrics, key: username}
-        password: {name: {{ include "almandine.secretName" . }}, key: {{ quote .Values.auth.passwordKey }}}
+        password: {name: {{ include "almandine.secretName" . }}, key: {{ $metricsKey | default .Values.auth.passwordKey | quote }}}
 ---
 # A ServiceMonitor can read the user name only from a Secret.
 apiVersion: v1
 kind: Secret
 metadata: {{- include "almandine.metadata" (list . "-metrics") | nindent 2 }}
 data:
-  username: {{ b64enc "default" }}
+  username: {{ empty $metricsKey | ternary "default" "metrics" | b64enc }}
 {{- end }}

@@ -2,6 +2,7 @@
 
 use std::{fs, thread};
 
+use almandine_tests::authority::CertificateAuthority;
 use almandine_tests::process::{
     BackgroundProcess, Directory, Output, Proxy, TestNode, Tool, wait_until,
 };
@@ -21,6 +22,11 @@ struct S3 {
 
 impl S3 {
     fn start() -> S3 {
+        S3::start_with("", &Directory::new())
+    }
+
+    /// Serves HTTPS if the directory has a certificate.
+    fn start_with(variables: &str, certificates: &Directory) -> S3 {
         let (minio, dir) = (Tool::from_variable("MINIO"), Directory::new());
         let [address, console] = [(); 2].map(|()| {
             std::net::SocketAddr::from((
@@ -30,15 +36,16 @@ impl S3 {
         });
         fs::create_dir_all(dir.path("data/bucket")).expect("create the bucket");
         let variables = format!(
-            "MINIO_ROOT_USER=test MINIO_ROOT_PASSWORD={SECRET} MINIO_UPDATE=off MINIO_BROWSER=off HOME={}",
+            "MINIO_ROOT_USER=test MINIO_ROOT_PASSWORD={SECRET} MINIO_UPDATE=off MINIO_BROWSER=off HOME={} {variables}",
             path(&dir, "")
         );
         let line = format!(
-            "server {} --address {address} --console-address {console}",
-            path(&dir, "data")
+            "server {} --address {address} --console-address {console} --certs-dir {}",
+            path(&dir, "data"),
+            path(certificates, "")
         );
         let server = minio
-            .with_environment(&variables)
+            .with_environment(variables.trim_end())
             .args(line.split(' '))
             .start_with_log(&dir.path("minio.log"));
         wait_for_text(&dir.path("minio.log"), "API:");
@@ -51,14 +58,19 @@ impl S3 {
     }
 
     fn tool(&self, secret: &str, node: &TestNode, line: &str) -> Tool {
+        self.tool_with(secret, node, line, "")
+    }
+
+    /// `more` overrides the other variables.
+    fn tool_with(&self, secret: &str, node: &TestNode, line: &str, more: &str) -> Tool {
         let variables = format!(
-            "AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY={secret} AWS_ENDPOINT_URL=http://{} AWS_METADATA_ENDPOINT=http://{} HOME={}",
+            "AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY={secret} AWS_ENDPOINT_URL=http://{} AWS_METADATA_ENDPOINT=http://{} HOME={} {more}",
             self.proxy.address(),
             self.metadata.address(),
             path(&self.dir, "")
         );
         Tool::almandine()
-            .with_environment(&variables)
+            .with_environment(variables.trim_end())
             .args(format!("{line} --node {} --connect-timeout 20", port(node)).split(' '))
     }
 
@@ -275,5 +287,64 @@ fn listing_a_series_skips_the_segments_that_a_tally_counts() {
             "{list}"
         );
         assert!(names.contains(&bucket.state().listed), "{tally}");
+    }
+}
+
+#[test]
+#[ignore = "needs MinIO"]
+fn a_backup_with_server_side_encryption_has_no_clear_text_and_restores() {
+    // 32 bytes in Base64.
+    const KEY: &str = "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
+    const MARKER: &str = "a-value-in-clear-text";
+    let (authority, dir) = (CertificateAuthority::new(), Directory::new());
+    for (from, to) in [("server.crt", "public.crt"), ("server.key", "private.key")] {
+        fs::copy(authority.path(from), dir.path(to)).expect("copy the certificate");
+    }
+    let s3 = S3::start_with(&format!("MINIO_KMS_SECRET_KEY=backups:{KEY}"), &dir);
+    let mut source = start_node(&["--rdbcompression", "no"]);
+    source.allow_lost_links();
+    // This takes two parts.
+    call(&source, &["DEBUG", "POPULATE", "100", "k", "100000"]);
+    call(&source, &["SET", "marker", MARKER]);
+    let run = |node: &TestNode, line: &str, encryption: &str| {
+        let variables = format!(
+            "AWS_ENDPOINT_URL=https://{} SSL_CERT_FILE={} {encryption}",
+            s3.proxy.address(),
+            authority.path("ca.crt")
+        );
+        s3.tool_with(SECRET, node, line, &variables).run(b"")
+    };
+    let is_readable = |name: &str| {
+        let grep = Tool::named("grep").args([
+            "-rq",
+            MARKER,
+            &path(&s3.dir, &format!("data/bucket/{name}")),
+        ]);
+        grep.run(b"").succeeded()
+    };
+    let own_key = format!("AWS_SERVER_SIDE_ENCRYPTION=sse-c AWS_SSE_CUSTOMER_KEY_BASE64={KEY}");
+    for (name, encryption, to_restore) in [
+        ("clear", "", ""),
+        ("managed", "AWS_SERVER_SIDE_ENCRYPTION=AES256", ""),
+        (
+            "kms",
+            "AWS_SERVER_SIDE_ENCRYPTION=aws:kms AWS_SSE_KMS_KEY_ID=backups",
+            "",
+        ),
+        ("own", &own_key, &own_key),
+    ] {
+        for _ in 0..2 {
+            run(
+                &source,
+                &format!("backup s3://bucket/{name} --keep 1"),
+                encryption,
+            )
+            .success();
+        }
+        assert_eq!(is_readable(name), name == "clear", "{name}");
+        let (target, restore) = (start_node(&[]), format!("restore s3://bucket/{name}"));
+        assert!(to_restore.is_empty() || !run(&target, &restore, "").succeeded());
+        run(&target, &restore, to_restore).success();
+        assert_eq!(digest(&target), digest(&source), "{name}");
     }
 }

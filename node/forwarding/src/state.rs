@@ -59,11 +59,12 @@ pub enum Credentials {
     },
     Token {
         user: Vec<u8>,
-        login: TokenLogin,
+        login: Arc<TokenLogin>,
     },
 }
 
-/// What a node has verified about a client's token. The token itself is not kept.
+/// What a node has verified about a client's token. The token itself is not kept. It is held in an `Arc`, so that
+/// the many clients without a token pay only for a pointer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TokenLogin {
     /// Unix time.
@@ -111,7 +112,10 @@ impl From<SentCredentials> for Credentials {
             SentCredentials::Initial => Self::Initial,
             SentCredentials::Anonymous => Self::Anonymous,
             SentCredentials::Password { user, sha256 } => match token(&sha256) {
-                Some(login) => Self::Token { user, login },
+                Some(login) => Self::Token {
+                    user,
+                    login: Arc::new(login),
+                },
                 None => Self::Password { user, sha256 },
             },
         }

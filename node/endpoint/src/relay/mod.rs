@@ -5,12 +5,12 @@ mod half_close;
 mod presence;
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use almandine_cluster::id::ShardId;
 use almandine_cluster::slot::Slot;
 use almandine_forwarding::policy::{Effects, Policies};
-use almandine_forwarding::state::ReplyMode;
-use almandine_forwarding::state::{Credentials, TokenLogin};
+use almandine_forwarding::state::{Credentials, ReplyMode, TokenLogin};
 use almandine_forwarding::wire::{Access, AttachmentId, Identity, Mode, Resume, StreamIds};
 use almandine_protocol::{Limits, Reply, Version};
 
@@ -471,7 +471,7 @@ impl Relay {
     }
 
     /// Returns the client's latest login, if that was with a token.
-    pub fn token(&self) -> Option<&TokenLogin> {
+    pub fn token(&self) -> Option<&Arc<TokenLogin>> {
         match self.session.credentials() {
             Credentials::Token { login, .. } => Some(login),
             _ => None,

@@ -87,7 +87,7 @@ pub struct Profile {
     /// The password with which the client logged in.
     pub password: Option<PasswordHash>,
     /// Set instead if the client logged in with a token.
-    pub token: Option<TokenLogin>,
+    pub token: Option<Arc<TokenLogin>>,
     /// The selected database.
     pub db: usize,
     /// RESP version: 2 or 3.

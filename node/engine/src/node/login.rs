@@ -29,7 +29,7 @@ pub struct Attempt {
     subject: Option<String>,
     is_token: bool,
     /// The reason of a failure is for the audit log. The client does not learn it.
-    result: Result<Option<TokenLogin>, &'static str>,
+    result: Result<Option<Arc<TokenLogin>>, &'static str>,
 }
 
 impl<'a> Presented<'a> {
@@ -107,7 +107,7 @@ impl<'a> Presented<'a> {
         acl: &AclSnapshot,
         params: &Params,
         claims: &Claims,
-    ) -> Result<(Arc<User>, TokenLogin), Refusal> {
+    ) -> Result<(Arc<User>, Arc<TokenLogin>), Refusal> {
         // The request may have waited since the verdict.
         if claims.expires_ms() <= now_ms() {
             return Err(Refusal::Expired);
@@ -127,7 +127,7 @@ impl<'a> Presented<'a> {
                 rule: user.token_rules().iter().find(holds)?.text().to_owned(),
                 subject: text(claims.subject().as_bytes()),
             };
-            Some((user.clone(), login))
+            Some((user.clone(), Arc::new(login)))
         };
         let admitted = match self.name {
             Some(name) => admit(name),
@@ -143,7 +143,7 @@ impl Attempt {
         self.named.as_ref().filter(|_| self.result.is_ok())
     }
 
-    pub fn token(&self) -> Option<&TokenLogin> {
+    pub fn token(&self) -> Option<&Arc<TokenLogin>> {
         self.result.as_ref().ok()?.as_ref()
     }
 

@@ -19,6 +19,7 @@ use almandine_engine::node::Node;
 use almandine_engine::process::buffers::{Account, MemoryCharge};
 use almandine_engine::process::moment::{Moment, now_ms};
 use almandine_engine::stats::traffic::ThreadCounters;
+use almandine_forwarding::state::TokenLogin;
 use almandine_forwarding::wire::{self, Access};
 use almandine_protocol::Limits;
 use parking_lot::Mutex;
@@ -54,7 +55,7 @@ pub(super) struct Connection {
     timer: Option<Pin<Box<Sleep>>>,
     role: DrainRole,
     /// As last published in the profile of `client`.
-    token_expires_ms: Option<i64>,
+    token: Option<Arc<TokenLogin>>,
     charge: MemoryCharge,
     _permit: ConnectionPermit,
 }
@@ -148,7 +149,7 @@ impl Connection {
             outbox: Outbox::default(),
             timer: None,
             role,
-            token_expires_ms: None,
+            token: None,
             charge: MemoryCharge::new(Account::Clients, 0),
             _permit: permit,
         }
@@ -302,8 +303,8 @@ impl Connection {
     /// Lets the listener close the client when its token expires. No owner can, because each may have an older token.
     fn publish_token(&mut self) {
         let token = self.relay.token();
-        let expires_ms = token.map(|it| it.expires_ms);
-        if std::mem::replace(&mut self.token_expires_ms, expires_ms) != expires_ms {
+        if self.token.as_ref() != token {
+            self.token = token.cloned();
             self.client.profile().token = token.cloned();
         }
     }

@@ -181,15 +181,17 @@ fn a_returned_slot_is_incomplete_until_its_keys_are_back() {
     standby.kill_all();
     move_a_slot_and_back(&source);
     source.order(1, "SET key1 1");
+    // With this key, the first shard has also deleted its copy of key0, which a promotion would quarantine.
+    source.order(0, "SET key2 2");
     standby.restart_all();
-    standby.await_keys(2);
+    standby.await_keys(3);
     let logs = standby.logs();
     assert!(logs.contains("has caught up slots=13252-13252\n"), "{logs}");
     standby.await_sync();
     source.kill_all();
     standby.order(0, "CLUSTER STANDBY PROMOTE");
     standby.await_role("detached");
-    standby.await_keys(2);
+    standby.await_keys(3);
 }
 
 #[test]
@@ -270,6 +272,8 @@ fn a_promotion_keeps_a_slot_that_left_and_returned_within_the_lag() {
     });
     source.kill_all();
     proxy.close();
+    // The first shard may still have its copy of key0.
+    standby.allow_warning("Quarantined keys");
     standby.order(0, "CLUSTER STANDBY PROMOTE");
     standby.await_role("detached");
     standby.await_keys(1);

@@ -22,6 +22,7 @@ const WARNINGS: &[&str] = &[
     "Cannot reach the other site",
     "Cannot replicate from the primary",
     "Error accepting a client connection",
+    "expected a JWK set",
     "Search indexes cannot be built",
     "The AOF ends with an incomplete command",
     "this node joined its cluster with",

@@ -33,8 +33,8 @@ pub(super) struct Case {
 
 /// The fixture gives each node a separate value.
 const ALWAYS_DIFFERENT: [&str; 4] = ["port", "dir", "cluster-port", "cluster-seeds"];
-/// A daemon would outlive the test.
-const UNTESTED: [&str; 1] = ["daemonize"];
+/// A daemon would outlive the test, and this fixture has no syslog that could take audit records.
+const UNTESTED: [&str; 2] = ["daemonize", "audit-syslog"];
 
 const USERS: Outcome = Named("other passwords or ACL rules");
 const SECRET_HASH: &str = "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b";

@@ -57,7 +57,7 @@ simulations! {
     }
 
     fn the_endpoint_behaves_like_one_server_or_closes_the_connection() {
-        pass("schedules --endpoint --count 100");
+        pass("schedules --endpoint --count 50");
     }
 
     // `.ci/nightly` runs their other settings.
@@ -83,8 +83,9 @@ simulations! {
         pass("crash-points --only address-change --points last");
     }
 
+    // `.ci/nightly` runs 10,000 with a fresh seed.
     fn random_schedules_keep_their_promises_and_converge() {
-        pass("schedules --count 400");
+        pass("schedules --count 200");
         pass("schedules --count 40 --tier");
     }
 

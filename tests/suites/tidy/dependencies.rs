@@ -359,11 +359,15 @@ const DEPENDENCIES: &[Dependency] = &[
 #[test]
 fn dependencies_are_used_only_where_allowed() {
     let sources = sources();
+    let products = Vec::from_iter(sources.iter().map(|it| (it, Vec::from_iter(it.product()))));
     let mut errors = Vec::new();
     for Dependency { name, allowed_in } in DEPENDENCIES {
         let mut used = BTreeSet::new();
-        for source in &sources {
-            let Some((number, _)) = source.product().find(|(_, line)| refers_to(line, name)) else {
+        for (source, lines) in &products {
+            if !source.text.contains(name) {
+                continue;
+            }
+            let Some((number, _)) = lines.iter().find(|(_, line)| refers_to(line, name)) else {
                 continue;
             };
             match allowed_in

@@ -155,7 +155,8 @@ impl Connection {
         }
     }
 
-    pub(super) async fn run(mut self) {
+    /// Borrows the connection, because a future that takes it by value has room for two copies.
+    pub(super) async fn run(&mut self) {
         if let Err(error) = poll_fn(|task| self.turn(task)).await {
             debug!(%error, client = self.inbox.key.client, "Closing a client of the endpoint");
         } else if self.relay.is_closed() && !self.relay.has_input_ended() && self.outbox.is_empty()

@@ -108,7 +108,8 @@ pub fn serve(
     tls: Option<Vec<String>>,
     permit: ConnectionPermit,
 ) {
-    task::spawn_connection(Connection::new(router(), socket, identity, tls, permit).run());
+    let mut connection = Connection::new(router(), socket, identity, tls, permit);
+    task::spawn_connection(async move { connection.run().await });
 }
 
 fn router() -> Rc<RefCell<Router>> {

@@ -318,7 +318,7 @@ fn a_shared_setting_and_a_moved_session_are_recorded_once_and_the_history_names_
     let all = Vec::from_iter((0..3).flat_map(|node| records(dir(node))));
     for fields in [
         json!({"event": "login", "user": "alice"}),
-        json!({"command": "config|set", "user": "alice"}),
+        json!({"command": "config|set", "user": "alice", "result": "ok"}),
     ] {
         let found = Vec::from_iter(all.iter().filter(|it| has_fields(it, &fields)));
         assert_eq!(found.len(), 1, "{found:?}");

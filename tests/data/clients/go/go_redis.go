@@ -132,7 +132,8 @@ func (path tokenFile) Subscribe(listener auth.CredentialsListener) (auth.Credent
 
 // countWithTokens panics if a request fails, or if its first connection closes.
 func countWithTokens(path, port string) {
-	client := redis.NewClient(&redis.Options{Addr: "127.0.0.1:" + port, StreamingCredentialsProvider: tokenFile(path)})
+	// The library renews only the connections that it uses, and by default it may never return to the first.
+	client := redis.NewClient(&redis.Options{Addr: "127.0.0.1:" + port, StreamingCredentialsProvider: tokenFile(path), PoolFIFO: true})
 	first := must(client.ClientID(ctx).Result())
 	for ; ; time.Sleep(20 * time.Millisecond) {
 		fmt.Println("go-redis", must(client.Incr(ctx, "go-redis").Result())-1)

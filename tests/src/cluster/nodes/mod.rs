@@ -326,6 +326,10 @@ impl Cluster {
     /// Fails if the node does not start.
     pub fn restart(&mut self, number: usize) -> Result<(), String> {
         self.kill(number);
+        // A node that is killed right after its first start may not have written the file yet.
+        if !self.nodes[number].dir.path("nodes.conf").exists() {
+            self.allow_warning("cluster-config-file is missing");
+        }
         let node = &mut self.nodes[number];
         let restarted = node.builder.clone().run();
         node.process = Some(restarted.map_err(|error| format!("node {number}: {error}"))?);

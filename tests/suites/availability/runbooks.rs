@@ -8,13 +8,13 @@ use almandine_tests::resp::Value;
 use crate::availability::{ENDLESS, assert_serves, group, group_plan, send, wait_for_reply};
 use crate::operator::fixture::run;
 
-/// Sends each `redis-cli` command of a runbook to node `number`, with its placeholders filled in. Returns the replies as text.
+/// Sends each `almandine cli` command of a runbook to node `number`, with its placeholders filled in. Returns the replies as text.
 fn run_runbook(name: &str, nodes: &Cluster, number: usize, values: &[(&str, &str)]) -> String {
     let path = format!("{}/../docs/guides/runbooks/{name}.md", almandine_tests::DIR);
     let page = fs::read_to_string(path).expect("the runbook exists");
     let commands = page
         .split('`')
-        .filter_map(|code| code.strip_prefix("redis-cli -h NODE "));
+        .filter_map(|code| code.strip_prefix("almandine cli -n NODE "));
     let fill = |command: &str| {
         values
             .iter()

@@ -10,13 +10,16 @@ use std::cell::RefCell;
 
 /// Maximum length of a literal run.
 const LITERAL_MAX: usize = 32;
-/// Minimum and maximum match length.
-const COPY_MIN: usize = 3;
+/// Minimum and maximum match length. The format allows three bytes, but such a match costs time and rarely saves any.
+const COPY_MIN: usize = 4;
 const COPY_MAX: usize = 264;
 /// Matches of at least this length need an extra length byte.
 const COPY_LONG: usize = 9;
 /// Maximum match distance in bytes.
 const WINDOW: usize = 1 << 13;
+/// Runs up to this length are copied as one block.
+const SHORT: usize = 16;
+const CODES_BYTES: usize = 256;
 const HASH_BITS: u32 = 13;
 /// Maximum expansion ratio: three input bytes yield at most one longest match.
 const EXPANSION_MAX: usize = COPY_MAX / 3;
@@ -33,7 +36,7 @@ pub(super) fn compress(input: &[u8], max_len: usize, out: &mut Vec<u8>) -> bool 
     COMPRESSOR.with_borrow_mut(|compressor| compressor.compress(input, max_len, out))
 }
 
-/// A hash table of the last position of each 3-byte sequence. It is reused across strings without clearing, because
+/// A hash table of the last position of each 4-byte sequence. It is reused across strings without clearing, because
 /// stale positions are below `base`.
 #[derive(Debug)]
 struct Compressor {
@@ -67,29 +70,53 @@ impl Compressor {
 
     /// Returns `false` as soon as `out` would exceed `max_len`.
     fn encode(&mut self, input: &[u8], max_len: usize, out: &mut Vec<u8>) -> bool {
+        let (seen, base) = (&mut *self.seen, self.base);
+        // Indexes four bytes, and returns the previous position with the same hash. A stale one wraps far ahead.
+        let mut index = |bytes: u32, at: usize| {
+            let slot = bytes.wrapping_mul(0x9e37_79b1) >> (32 - HASH_BITS);
+            let position = base.wrapping_add(at as u32);
+            std::mem::replace(&mut seen[slot as usize], position).wrapping_sub(base) as usize
+        };
         let (mut at, mut literals) = (0, 0);
-        while at + COPY_MIN <= input.len() {
-            let Some((from, len)) = self.find(input, at) else {
-                at += 1;
+        // Codes collect here, because appending a few bytes to a vector costs more than finding them.
+        let (mut codes, mut used) = ([0; CODES_BYTES], 0);
+        while let Some(bytes) = prefix(input, at) {
+            let from = index(bytes, at);
+            if at.wrapping_sub(from).wrapping_sub(1) >= WINDOW || prefix(input, from) != Some(bytes)
+            {
+                at = at.wrapping_add(1);
                 continue;
-            };
-            if out.len() + at - literals > max_len {
-                return false;
             }
-            put_literals(&input[literals..at], out);
-            put_copy(at - from, len, out);
-            // Also index the last two positions of the match, which help to find later matches.
-            let end = at + len;
-            for inside in end - 2..end {
-                if inside + COPY_MIN <= input.len() {
-                    self.index_position(input, inside);
+            if at - literals > SHORT
+                || used > CODES_BYTES - 2 * SHORT
+                || input.len() - literals < SHORT
+            {
+                if out.len() + used + (at - literals) > max_len {
+                    return false;
                 }
+                out.extend_from_slice(&codes[..used]);
+                put_literals(&input[literals..at], out);
+                used = 0;
+            } else {
+                // An empty run has no control byte, and the copy overwrites the excess.
+                let count = at - literals;
+                codes[used] = count.wrapping_sub(1) as u8;
+                codes[used + 1..][..SHORT].copy_from_slice(&input[literals..][..SHORT]);
+                used += count + usize::from(count > 0);
             }
+            let len = match_len(input, from, at);
+            let (code, size) = copy_code(at - from, len);
+            codes[used..][..code.len()].copy_from_slice(&code);
+            used += size;
+            // A position near the end of the match helps to find later ones.
+            let end = at + len;
+            prefix(input, end - 2).map(|bytes| index(bytes, end - 2));
             (at, literals) = (end, end);
         }
-        if out.len() + input.len() - literals > max_len {
+        if out.len() + used + input.len() - literals > max_len {
             return false;
         }
+        out.extend_from_slice(&codes[..used]);
         put_literals(&input[literals..], out);
         out.len() <= max_len
     }
@@ -103,44 +130,40 @@ impl Compressor {
         }
         self.base.checked_add(len)
     }
-
-    /// Returns the position and length of an earlier match for the bytes at `at`.
-    #[inline]
-    fn find(&mut self, input: &[u8], at: usize) -> Option<(usize, usize)> {
-        let before = self.index_position(input, at).checked_sub(self.base)? as usize;
-        if at - before > WINDOW {
-            return None;
-        }
-        let len = common_prefix(&input[before..], &input[at..input.len().min(at + COPY_MAX)]);
-        (len >= COPY_MIN).then_some((before, len))
-    }
-
-    /// Indexes the three bytes at `at` and returns the previous position with the same hash.
-    #[inline]
-    fn index_position(&mut self, input: &[u8], at: usize) -> u32 {
-        let bytes = &input[at..][..COPY_MIN];
-        let trigram = u32::from_le_bytes([bytes[0], bytes[1], bytes[2], 0]);
-        let slot = trigram.wrapping_mul(0x9e37_79b1) >> (32 - HASH_BITS);
-        std::mem::replace(&mut self.seen[slot as usize], self.base + at as u32)
-    }
 }
 
-/// Counts the equal bytes at the start, a word at a time.
-#[inline]
-fn common_prefix(left: &[u8], right: &[u8]) -> usize {
-    let mut len = 0;
-    for (left, right) in left.as_chunks().0.iter().zip(right.as_chunks().0) {
+/// Returns the `N` bytes at `at`. Copies of a fixed size need no call of `memcpy`.
+#[inline(always)]
+fn block<const N: usize>(bytes: &[u8], at: usize) -> Option<&[u8; N]> {
+    bytes.get(at..)?.first_chunk()
+}
+
+#[inline(always)]
+fn prefix(input: &[u8], at: usize) -> Option<u32> {
+    block::<COPY_MIN>(input, at).map(|bytes| u32::from_le_bytes(*bytes))
+}
+
+/// Counts the equal bytes at two positions, a word at a time.
+#[inline(always)]
+fn match_len(input: &[u8], from: usize, at: usize) -> usize {
+    let max = COPY_MAX.min(input.len() - at);
+    let mut len = COPY_MIN;
+    while len < max {
+        let (Some(left), Some(right)) = (block(input, from + len), block(input, at + len)) else {
+            while len < max && input[from + len] == input[at + len] {
+                len += 1;
+            }
+            break;
+        };
         let difference = u64::from_le_bytes(*left) ^ u64::from_le_bytes(*right);
+        len += difference.trailing_zeros() as usize / 8;
         if difference != 0 {
-            return len + difference.trailing_zeros() as usize / 8;
+            break;
         }
-        len += 8;
     }
-    let rest = left[len..].iter().zip(&right[len..]);
-    len + rest.take_while(|(left, right)| left == right).count()
+    len.min(max)
 }
 
-#[inline]
 fn put_literals(bytes: &[u8], out: &mut Vec<u8>) {
     for run in bytes.chunks(LITERAL_MAX) {
         out.push((run.len() - 1) as u8);
@@ -148,15 +171,14 @@ fn put_literals(bytes: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-#[inline]
-fn put_copy(distance: usize, len: usize, out: &mut Vec<u8>) {
-    let (back, short) = (distance - 1, len - 2);
-    if len < COPY_LONG {
-        out.push((short << 5 | back >> 8) as u8);
-    } else {
-        out.extend([(7 << 5 | back >> 8) as u8, (len - COPY_LONG) as u8]);
-    }
-    out.push(back as u8);
+/// Returns the code of a copy, and how many of its bytes count.
+#[inline(always)]
+fn copy_code(distance: usize, len: usize) -> ([u8; 3], usize) {
+    let (back, short) = (distance - 1, (len - 2).min(7));
+    let is_long = len >= COPY_LONG;
+    let second = if is_long { len - COPY_LONG } else { back };
+    let code = [(short << 5 | back >> 8) as u8, second as u8, back as u8];
+    (code, 2 + usize::from(is_long))
 }
 
 /// Decompresses `input`, replacing `out`. Returns `false` if it is corrupt or does not yield exactly `len` bytes.
@@ -165,58 +187,58 @@ pub(super) fn decompress(input: &[u8], len: usize, out: &mut Vec<u8>) -> bool {
     if len > input.len().saturating_mul(EXPANSION_MAX) {
         return false;
     }
-    out.reserve_exact(len);
-    let mut rest = input;
-    while let Some((&control, tail)) = rest.split_first() {
-        let low = usize::from(control & 0x1f);
-        let next = match control >> 5 {
-            0 => literals(low + 1, tail, len, out),
-            short => copy(usize::from(short), low, tail, len, out),
-        };
-        match next {
-            Some(tail) => rest = tail,
-            None => return false,
+    // A short copy may write beyond its end.
+    out.reserve_exact(len + SHORT);
+    out.resize(len + SHORT, 0);
+    let written = decode(input, out);
+    out.truncate(len);
+    written == Some(len)
+}
+
+/// Returns the length of the output, or `None` if the input is corrupt or `out` is too short.
+fn decode(input: &[u8], out: &mut [u8]) -> Option<usize> {
+    let (mut read, mut written) = (0, 0);
+    while let Some(&control) = input.get(read) {
+        let (mut len, low) = (usize::from(control >> 5), usize::from(control & 0x1f));
+        read += 1;
+        if len == 0 {
+            len = low + 1;
+            match block::<SHORT>(input, read) {
+                Some(bytes) if len <= SHORT => *out.get_mut(written..)?.first_chunk_mut()? = *bytes,
+                _ => (out.get_mut(written..written + len)?)
+                    .copy_from_slice(input.get(read..read + len)?),
+            }
+            read += len;
+        } else {
+            if len == 7 {
+                len += usize::from(*input.get(read)?);
+                read += 1;
+            }
+            len += 2;
+            let distance = (low << 8 | usize::from(*input.get(read)?)) + 1;
+            read += 1;
+            copy_back(out, written.checked_sub(distance)?, written, len)?;
         }
+        written += len;
     }
-    out.len() == len
+    Some(written)
 }
 
-/// Copies a literal run. Returns `None` if it is truncated or the output would exceed `max_len`.
-fn literals<'a>(run: usize, tail: &'a [u8], max_len: usize, out: &mut Vec<u8>) -> Option<&'a [u8]> {
-    let (bytes, tail) = tail.split_at_checked(run)?;
-    if out.len() + run > max_len {
-        return None;
+#[inline(always)]
+fn copy_back(out: &mut [u8], from: usize, mut to: usize, len: usize) -> Option<()> {
+    if len <= SHORT && len <= to - from {
+        let bytes = *block::<SHORT>(out, from)?;
+        *out.get_mut(to..)?.first_chunk_mut()? = bytes;
+        return Some(());
     }
-    out.extend_from_slice(bytes);
-    Some(tail)
-}
-
-/// Copies a back-reference. Returns `None` if it points before the start or the output would exceed `max_len`.
-fn copy<'a>(
-    short: usize,
-    high: usize,
-    tail: &'a [u8],
-    max_len: usize,
-    out: &mut Vec<u8>,
-) -> Option<&'a [u8]> {
-    let (long, tail) = match short {
-        7 => tail
-            .split_first()
-            .map(|(len, tail)| (usize::from(*len), tail))?,
-        _ => (0, tail),
-    };
-    let (low, tail) = tail.split_first()?;
-    let (distance, len) = ((high << 8 | usize::from(*low)) + 1, short + long + 2);
-    let from = out.len().checked_sub(distance)?;
-    let end = out.len() + len;
-    if end > max_len {
-        return None;
-    }
+    let end = Some(to + len).filter(|end| *end <= out.len())?;
     // A match that overlaps its own output repeats, so each copy can be twice as long as the previous one.
-    while out.len() < end {
-        out.extend_from_within(from..out.len().min(from + end - out.len()));
+    while to < end {
+        let count = (to - from).min(end - to);
+        out.copy_within(from..from + count, to);
+        to += count;
     }
-    Some(tail)
+    Some(())
 }
 
 #[cfg(test)]

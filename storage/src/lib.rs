@@ -73,9 +73,9 @@ pub use access::{Access, Usage};
 pub use array::Array;
 pub use blob::Blob;
 pub use db::{
-    AnyKey, Candidate, ColdKeys, CompactionPass, Databases, DatasetExport, Db, Elements,
-    EncodeCursor, ExpiredFields, KeyDetails, KeyEncoder, KeySize, KeyUse, Loan, Removed, StoredKey,
-    Thawed, Ttl, Waiters,
+    AnyKey, Candidate, Cause, ColdKeys, CompactionPass, Databases, DatasetExport, Db, Disposal,
+    Elements, EncodeCursor, ExpiredFields, KeyDetails, KeyEncoder, KeySize, KeyUse, LazyCauses,
+    Loan, Removed, StoredKey, Thawed, Ttl, Waiters,
 };
 pub use hash::Hash;
 pub use intset::Intset;

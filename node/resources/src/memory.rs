@@ -71,7 +71,7 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Counting<A> {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn count(bytes: isize) {
     let index = CELL_INDEX.get();
     if index >= DEDICATED_CELLS {

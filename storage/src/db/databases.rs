@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::Arc;
 
-use super::{Db, LookupMode, Removed};
+use super::{Db, Disposal, LazyCauses, LookupMode, Removed};
 use crate::access::Access;
 use crate::rdb;
 use crate::tables::{Layout, SLOTS};
@@ -19,6 +19,7 @@ pub struct Databases {
     cached_db: usize,
     mode: LookupMode,
     tracks_created: bool,
+    disposal: Disposal,
     /// Bitmap of the databases borrowed mutably since [`Databases::take_accessed`]. Bit 63 covers all databases from 63
     /// up.
     borrowed: u64,
@@ -37,6 +38,7 @@ impl Databases {
             cached_db: 0,
             mode: LookupMode::default(),
             tracks_created: false,
+            disposal: Disposal::default(),
             borrowed: 0,
             swaps: 0,
             spiller: Spiller::default(),
@@ -55,6 +57,7 @@ impl Databases {
             };
             self.dbs.push(Db {
                 tracks_created: self.tracks_created,
+                disposal: self.disposal.clone(),
                 ..Db::new(self.layout, seed)
             });
         }
@@ -123,6 +126,17 @@ impl Databases {
             self.borrowed = 0;
         }
         self.borrowed != 0
+    }
+
+    pub fn set_disposal(&mut self, disposal: Disposal) {
+        for db in &mut self.dbs {
+            db.disposal = disposal.clone();
+        }
+        self.disposal = disposal;
+    }
+
+    pub fn set_lazy_causes(&mut self, lazy: LazyCauses) {
+        self.mode.lazy = lazy;
     }
 
     /// Sets whether expired keys are hidden instead of removed.

@@ -6,7 +6,7 @@
 use std::mem;
 
 use super::field_expiry::FieldExpiryIndex;
-use super::{Db, Removed, VisibleKeys};
+use super::{Cause, Db, Removed, VisibleKeys};
 use crate::entry::Entry;
 use crate::{Access, Rng, rdb};
 
@@ -92,11 +92,18 @@ impl Db {
         let count = expired.len();
         for entry in expired {
             self.events.record_expired(entry.key());
-            self.untrack_entry(&entry);
             self.waiters.signal_deleted(entry.key());
-            self.snapshot.release_entry(Some(entry), self.mode.access);
+            self.release(entry, Cause::Expiry);
         }
         count
+    }
+
+    /// Returns the expiry times of up to 32 keys. Neighbours in a hash table are unrelated, and cheaper than separate draws.
+    pub fn sample_expiry_times(&self, rng: &mut Rng) -> impl Iterator<Item = i64> {
+        const RUNS: usize = 4;
+        let runs = (0..RUNS).flat_map(|_| self.tables.marked_run(rng));
+        runs.filter_map(Entry::expire_at)
+            .take(self.expires().min(32))
     }
 
     /// Returns a random eviction candidate. With `volatile_only`, considers only keys with a TTL.
@@ -159,10 +166,8 @@ impl Db {
             let entry = self.tables.remove_hashed(self.tables.hash(key), key);
             entry.iter().for_each(|entry| self.untrack_entry(entry));
             self.waiters.signal_deleted(key);
-            match self.snapshot.is_running() {
-                true => self.snapshot.release_entry(entry, self.mode.access),
-                false => removed.entries.extend(entry),
-            }
+            let unneeded = entry.and_then(|it| self.snapshot.release_entry(it, self.mode.access));
+            removed.entries.extend(unneeded);
         }
         keys
     }

@@ -33,7 +33,9 @@ impl Db {
         borrower.set_now(self.mode.now_ms, self.mode.access);
         borrower.set_keeps_expired(self.mode.keeps_expired);
         borrower.set_tracks_created(self.tracks_created);
+        borrower.set_lazy_causes(self.mode.lazy);
         let lent = &mut borrower[0];
+        lent.disposal = self.disposal.clone();
         self.tables.move_groups(groups.clone(), &mut lent.tables);
         lent.snapshot.adopt(&mut lent.tables, &self.snapshot);
         lent.rdb_version = self.rdb_version;

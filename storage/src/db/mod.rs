@@ -10,6 +10,7 @@
 mod cold;
 mod compaction;
 mod databases;
+mod disposal;
 mod events;
 mod export;
 mod field_expiry;
@@ -40,6 +41,7 @@ use crate::{Kind, SharedBytes, Stored, Value, ValueRef, rdb};
 pub use cold::{ColdKeys, Thawed};
 pub use compaction::CompactionPass;
 pub use databases::Databases;
+pub use disposal::{Cause, Disposal, LazyCauses};
 pub use events::KeyEvents;
 pub use export::{DatasetExport, KeyUse};
 pub use field_expiry::{ExpiredFields, FieldExpiryIndex};
@@ -75,6 +77,7 @@ pub struct Db {
     pub labels: LabelIndex,
     pub waiters: Waiters,
     pub events: KeyEvents,
+    disposal: Disposal,
     hits: u64,
     misses: u64,
     /// See [`Db::flushes`].
@@ -154,6 +157,7 @@ impl Db {
             snapshot: Snapshot::default(),
             waiters: Waiters::default(),
             events: KeyEvents::default(),
+            disposal: Disposal::default(),
             hits: 0,
             misses: 0,
             flushes: 0,
@@ -300,7 +304,8 @@ impl Db {
         let meta = self.mode.touch(entry.access()) | entry.no_evict_bit();
         self.labels.untrack(entry);
         self.labels.track(key, value.as_value_ref());
-        *entry = Entry::new(key, value, expire_at, meta | generation);
+        let old = mem::replace(entry, Entry::new(key, value, expire_at, meta | generation));
+        self.disposal.free(old, Cause::SideEffect, self.mode.lazy);
         self.tables
             .update_ttl_flag(hash, key, had_ttl, expire_at.is_some());
         self.waiters.signal_ready(key);
@@ -347,13 +352,24 @@ impl Db {
 
     /// Deletes a key. Returns whether it existed.
     pub fn delete(&mut self, key: &[u8]) -> bool {
+        self.delete_for(key, Cause::SideEffect)
+    }
+
+    /// Like [`Db::delete`]. `cause` decides which thread frees a large value.
+    pub fn delete_for(&mut self, key: &[u8], cause: Cause) -> bool {
         let hash = self.prepare_lookup(key);
         let removed = self.tables.remove_hashed(hash, key);
-        let existed = removed.is_some();
-        removed.iter().for_each(|entry| self.untrack_entry(entry));
-        self.snapshot.release_entry(removed, self.mode.access);
         self.waiters.signal_deleted(key);
-        existed
+        removed.map(|entry| self.release(entry, cause)).is_some()
+    }
+
+    /// Disposes of an entry that has left the tables, unless a snapshot still needs it.
+    #[inline]
+    fn release(&mut self, entry: Entry, cause: Cause) {
+        self.untrack_entry(&entry);
+        if let Some(entry) = self.snapshot.release_entry(entry, self.mode.access) {
+            self.disposal.free(entry, cause, self.mode.lazy);
+        }
     }
 
     /// Deletes a key if its collection is empty. Returns whether it was deleted.
@@ -454,9 +470,9 @@ impl Db {
             .get_hashed(hash, key)
             .is_some_and(|entry| entry.is_expired(self.mode.now_ms))
         {
-            let removed = self.tables.remove_hashed(hash, key);
-            removed.iter().for_each(|entry| self.untrack_entry(entry));
-            self.snapshot.release_entry(removed, self.mode.access);
+            if let Some(entry) = self.tables.remove_hashed(hash, key) {
+                self.release(entry, Cause::Expiry);
+            }
             self.waiters.signal_deleted(key);
             self.events.record_expired(key);
         }

@@ -1,5 +1,6 @@
 //! The clock and the options of lookups, which [`super::Databases`] passes to a database with each mutable borrow.
 
+use super::LazyCauses;
 use crate::{Access, Kind};
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -12,6 +13,7 @@ pub struct LookupMode {
     pub(super) keeps_expired: bool,
     /// See [`super::Databases::set_writing`].
     pub(super) is_writing: bool,
+    pub(super) lazy: LazyCauses,
 }
 
 impl LookupMode {

@@ -3,7 +3,7 @@
 //! An entry's `meta` bits are its LRU or LFU field, its exemption from eviction, and the `generation` bit, by which a
 //! running snapshot recognizes keys that it need not save. `unindex_key` removes a key from the index of field TTLs.
 
-use super::{Db, Ttl};
+use super::{Cause, Db, Ttl};
 use crate::entry::Entry;
 use crate::long_string::LongString;
 use crate::{SharedBytes, Stored, StrRef, StringEncoding, Tagged, Value, ValueRef, WrongType};
@@ -62,7 +62,11 @@ impl Db {
                     entry.set_access(meta);
                     entry.set_expire_at(new);
                 }
-                None => *entry = Entry::string(key, bytes, new, meta | generation),
+                None => {
+                    let fresh = Entry::string(key, bytes, new, meta | generation);
+                    let old = std::mem::replace(entry, fresh);
+                    self.disposal.free(old, Cause::SideEffect, self.mode.lazy);
+                }
             }
             self.tables
                 .update_ttl_flag(hash, key, old.is_some(), new.is_some());

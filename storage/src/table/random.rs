@@ -43,6 +43,21 @@ impl<R: Record> Table<R> {
         })
     }
 
+    /// Iterates over the marked records in a few adjacent buckets, from a random one that has any.
+    pub fn marked_run(&self, rng: &mut Rng) -> impl Iterator<Item = &R> + use<'_, R> {
+        const BUCKETS: usize = 64;
+        let (count, first) = (
+            self.buckets(),
+            self.first_from(rng.below(self.buckets()), true),
+        );
+        let indexes = first
+            .into_iter()
+            .flat_map(move |(start, _)| start..start + BUCKETS.min(count));
+        let cells = indexes.flat_map(move |index| self.occupied(self.bucket(index % count), true));
+        // SAFETY: as in `random`.
+        cells.map(|found| unsafe { found.record() })
+    }
+
     /// Picks a record, or only a marked one if `marked`, and returns the first bucket of its chain and its location.
     /// Draws a bucket and a position within the longest chain so far (`depth` buckets) until a record is there, which
     /// makes all equally likely. Falls back to a scan after 64 misses.

@@ -133,6 +133,15 @@ impl<R: Record> Tables<R> {
         self.random_table(Count::Marked, rng)?.random_marked(rng)
     }
 
+    /// Like [`Table::marked_run`], in a random table.
+    pub(crate) fn marked_run(&self, rng: &mut Rng) -> impl Iterator<Item = &R> + use<'_, R> {
+        let table = self.random_table(Count::Marked, rng);
+        table
+            .map(|table| table.marked_run(rng))
+            .into_iter()
+            .flatten()
+    }
+
     /// Like [`Table::iter_from_random`], but stays within one table.
     pub(crate) fn iter_from_random(&self, rng: &mut Rng, marked: bool) -> Option<Iter<'_, R>> {
         let count = if marked {

@@ -39,7 +39,10 @@ impl Heap for Node {
     }
 
     fn free_lazily(&self, value: Value) {
-        self.lazyfree.discard(value, 1);
+        let bytes = value
+            .as_value_ref()
+            .memory(almandine_datatypes::work::SAMPLES);
+        self.lazyfree.discard_value(value, bytes);
     }
 }
 

@@ -39,6 +39,7 @@ use crate::registries::wait::Wait;
 use crate::registries::{ClientRegistries, Delivery, KeyChange};
 use crate::scripting::{Compound, Scripting};
 use crate::stats::Stats;
+use almandine_storage::Disposal;
 
 pub struct Core {
     pub(super) node: Arc<Node>,
@@ -99,8 +100,12 @@ pub(super) enum Outcome {
 impl Core {
     pub(super) fn new(node: Arc<Node>, pubsub: Rc<RefCell<Subscriptions>>, seed: u64) -> Self {
         let params = node.params();
+        let (mut dbs, owner) = (node.empty_databases(seed), Arc::clone(&node));
+        dbs.set_disposal(Disposal::new(move |value, bytes| {
+            owner.lazyfree.discard_value(value, bytes)
+        }));
         Core {
-            keyspace: Keyspace::new(node.empty_databases(seed), &params, seed),
+            keyspace: Keyspace::new(dbs, &params, seed),
             phase: Phase::Serving,
             snapshot: None,
             scheduler: Scheduler::default(),

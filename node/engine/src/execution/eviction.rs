@@ -26,6 +26,10 @@ const UNSAVED_SKIPS_MAX: usize = 16;
 const KEY_OVERHEAD_BYTES: usize = 256;
 /// `maxmemory` divided by this is the excess tolerated while memory is about to be freed.
 pub(super) const TOLERANCE_DIVISOR: usize = 128;
+/// Deleted values that are being freed do not count, up to `maxmemory` divided by this or at least this many bytes. A
+/// client that refills such a key would otherwise wait, and the requests that it sends meanwhile would cause evictions.
+const FREEING_DIVISOR: usize = 16;
+const FREEING_MIN_BYTES: usize = 4 << 20;
 /// `maxmemory` divided by this is the excess tolerated when the BLESS command protects keys from eviction.
 const BLESSED_DIVISOR: usize = 4;
 /// `maxmemory` divided by this is the excess at which background eviction starts.
@@ -249,6 +253,8 @@ pub(super) fn counted_memory(core: &Core) -> usize {
     // Other threads free and allocate client buffers, so read their excess before and after `used`, and exempt the
     // larger value.
     let clients = client_excess(core);
+    let allowance = (core.params.maxmemory as usize / FREEING_DIVISOR).max(FREEING_MIN_BYTES);
+    let freeing = core.node.lazyfree.pending_value_bytes().min(allowance);
     let (used, exempt) = core.node.journal.used_and_exempt();
     // The writes that this batch has buffered for replication are not in `exempt` yet.
     let buffered = core
@@ -267,7 +273,7 @@ pub(super) fn counted_memory(core: &Core) -> usize {
         false => 0,
     };
     let exempt = exempt + tier_buffers(core) + buffered + frozen + clients.max(client_excess(core));
-    used.saturating_sub(exempt)
+    used.saturating_sub(exempt + freeing)
 }
 
 /// Returns the bytes above `maxmemory`.

@@ -7,7 +7,7 @@ use almandine_catalog::{Args, CommandError, Flags};
 use almandine_datatypes::cursor::Cursors;
 use almandine_protocol::{Reply, peek_argument};
 use almandine_storage::tier::PartReads;
-use almandine_storage::{Databases, Kind, Rng, Thresholds};
+use almandine_storage::{Cause, Databases, Kind, LazyCauses, Rng, Thresholds};
 
 use super::prefetch::likely_key;
 use super::victim_pool::{VictimPool, warm_victim};
@@ -70,6 +70,11 @@ impl Keyspace {
         self.now_ms = if origin.is_replay() { 0 } else { now_ms };
         self.origin = origin;
         self.dbs.set_now(self.now_ms, access);
+        self.dbs.set_lazy_causes(LazyCauses {
+            deletion: params.lazyfree_lazy_user_del,
+            side_effect: params.lazyfree_lazy_server_del,
+            expiry: params.lazyfree_lazy_expire,
+        });
     }
 
     /// Runs a key command. An error is also written as the reply.
@@ -139,7 +144,7 @@ impl Keyspace {
     ) -> Option<isize> {
         let (keys, before) = (&mut self.dbs[db], memory::used_by_thread());
         if !params.lazyfree_lazy_eviction || keys.kind(key) == Some(Kind::String) {
-            keys.delete(key).then_some(())?;
+            keys.delete_for(key, Cause::Eviction).then_some(())?;
         } else {
             let value = keys.remove(key)?;
             if value.len() > LAZYFREE_THRESHOLD {

@@ -1,9 +1,9 @@
-//! Frees large values on a background thread, for UNLINK and FLUSHALL.
+//! Frees large values on a background thread.
 
 use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 
 use parking_lot::Mutex;
@@ -35,6 +35,7 @@ pub struct LazyfreeWorker {
 struct Counts {
     pending: AtomicU64,
     freed: AtomicU64,
+    pending_value_bytes: AtomicUsize,
 }
 
 impl Lazyfree {
@@ -49,6 +50,24 @@ impl Lazyfree {
     /// Drops `value` in the background, or inline if there is no thread. It counts as `objects` in INFO.
     pub fn discard(&self, value: impl Any + Send, objects: u64) {
         self.discard_then(value, objects, || ());
+    }
+
+    /// Discards the value of one key, which takes about `bytes`.
+    pub fn discard_value(&self, value: impl Any + Send, bytes: usize) {
+        let counts = self.counts.clone();
+        counts
+            .pending_value_bytes
+            .fetch_add(bytes, Ordering::Relaxed);
+        self.discard_then(value, 1, move || {
+            counts
+                .pending_value_bytes
+                .fetch_sub(bytes, Ordering::Release);
+        });
+    }
+
+    /// Returns the bytes passed to [`Lazyfree::discard_value`], until each value has been freed completely.
+    pub fn pending_value_bytes(&self) -> usize {
+        self.counts.pending_value_bytes.load(Ordering::Acquire)
     }
 
     /// Like [`Lazyfree::discard`], and then calls `then` on the thread that dropped the value.

@@ -7,9 +7,6 @@ use super::Source;
 use super::fields::{Fields, Value};
 use crate::stats::DatabaseRequests;
 
-/// Number of keys with a TTL sampled per database.
-const TTL_SAMPLES: usize = 32;
-
 /// The non-empty databases, in order.
 #[derive(Debug, Clone, Default)]
 pub struct Keyspace(pub Vec<Database>);
@@ -110,15 +107,9 @@ impl ClusterDatabases {
 
 /// Estimates the mean TTL in milliseconds from a sample, as Redis does.
 fn mean_ttl(db: &Db, rng: &mut Rng, now_ms: i64) -> i64 {
-    let left = sample_expiry_times(db, rng).map(|at| (at - now_ms).max(0));
+    let left = db.sample_expiry_times(rng).map(|at| (at - now_ms).max(0));
     let (sum, count) = left.fold((0i128, 0), |(sum, count), ttl| {
         (sum + i128::from(ttl), count + 1)
     });
     i64::try_from(sum / count.max(1)).unwrap_or(i64::MAX)
-}
-
-/// Samples expiry times in Unix milliseconds, with replacement.
-pub(super) fn sample_expiry_times(db: &Db, rng: &mut Rng) -> impl Iterator<Item = i64> {
-    // `true` selects only keys with a TTL.
-    std::iter::from_fn(|| db.candidate(rng, true)?.expire_at()).take(TTL_SAMPLES)
 }

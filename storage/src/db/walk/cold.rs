@@ -110,7 +110,7 @@ impl SnapshotWalk {
                 let before = self.writer_work;
                 thawed
                     .into_iter()
-                    .for_each(|it| self.take_over(it, context));
+                    .for_each(|it| drop(self.take_over(it, context)));
                 *budget = budget
                     .saturating_sub(std::mem::replace(&mut self.writer_work, before) - before);
             }

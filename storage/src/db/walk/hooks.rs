@@ -71,14 +71,13 @@ impl Snapshot {
         }
     }
 
-    /// Drops a removed entry, or hands it to the snapshot if it is unsaved.
+    /// Takes over a removed entry that is unsaved. Returns one that the snapshot does not need.
     #[inline]
-    pub(in crate::db) fn release_entry(&mut self, entry: Option<Entry>, access: Access) {
+    pub(in crate::db) fn release_entry(&mut self, entry: Entry, access: Access) -> Option<Entry> {
         let context = self.context(access);
-        if let Some(walk) = &mut self.walk
-            && let Some(entry) = entry
-        {
-            walk.take_over(entry, context);
+        match &mut self.walk {
+            Some(walk) => walk.take_over(entry, context),
+            None => Some(entry),
         }
     }
 

@@ -267,9 +267,9 @@ impl SnapshotWalk {
     }
 
     /// Takes ownership of a removed entry and saves it if needed.
-    fn take_over(&mut self, mut entry: Entry, context: WalkContext) {
+    fn take_over(&mut self, mut entry: Entry, context: WalkContext) -> Option<Entry> {
         if entry.generation() == context.generation || self.is_discarding {
-            return;
+            return Some(entry);
         }
         let mut budget = VALUE_BUDGET;
         let visit = match self.is_current(entry.key()) {
@@ -280,8 +280,9 @@ impl SnapshotWalk {
         match (visit, &mut self.current) {
             (Visit::Started, Some(current)) => current.entry = Some(entry),
             (Visit::Postponed, _) => self.removed.push_back(entry),
-            _ => {}
+            _ => return Some(entry),
         }
+        None
     }
 
     /// Takes ownership of the tables of a flushed database. Returns those that the snapshot does not need.

@@ -13,6 +13,7 @@ mod tests;
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_datatypes::scan::{Options, ScanKind};
+use almandine_storage::Cause;
 use almandine_storage::glob::NameFilter;
 use almandine_storage::tier::{Cold, Reads};
 use almandine_storage::{Db, Kind, StringEncoding, Value, ValueRef};
@@ -132,7 +133,7 @@ fn move_(call: &mut NodeCall<'_>) -> CommandResult {
 fn del(call: &mut Call<'_>) -> CommandResult {
     let mut count = 0;
     call.for_keys(1, 1, |call, key, _| {
-        if call.keys.delete(key) {
+        if call.keys.delete_for(key, Cause::Deletion) {
             count += 1;
             call.changes.modified(call.db, key, Class::GENERIC, "del");
         }

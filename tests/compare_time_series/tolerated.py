@@ -4,11 +4,14 @@ import collections
 
 from generator import KEYS
 
+# Redis 8 names the default policy, where Redis Stack has null.
+IGNORED_FIELDS = ("+memoryUsage", "+chunkCount", "+duplicatePolicy")
+
 
 def normal(words: list[str], reply):
     """Removes what depends on the layout in memory."""
     if words[0] == "TS.INFO" and isinstance(reply, list):
-        return [pair for pair in zip(reply[1::2], reply[2::2], strict=True) if pair[0] not in ("+memoryUsage", "+chunkCount")]
+        return [pair for pair in zip(reply[1::2], reply[2::2], strict=True) if pair[0] not in IGNORED_FIELDS]
     return reply
 
 
@@ -87,6 +90,10 @@ def reason(peer, commands: list[list[str]], ours, theirs) -> str | None:
         return "Redis Stack interpolates between the wrong samples after a filter"
     if {"twa", "EMPTY"} <= set(words) and ("GROUPBY" in words or rows(theirs) < rows(ours)):
         return "Redis Stack omits some empty buckets of twa"
+    if "REV" in words[0] and ("first" in words or "last" in words):
+        return "Redis Stack swaps first and last in reverse"
+    if "EMPTY" in words and ("GROUPBY" in words or "COUNT" in words or rows(theirs) < rows(ours)):
+        return "Redis Stack omits the empty buckets at the ends of a range"
     if "REV" in words[0] and "EMPTY" in words:
         return "Redis Stack overwrites samples or returns uninitialized memory for EMPTY in reverse"
     if "REV" in words[0] and "LATEST" in words and rows(theirs) < rows(ours):

@@ -200,23 +200,24 @@ impl Chunk {
     }
 
     /// Returns a copy in which `sample` is inserted or replaced. Only the samples whose codes change are encoded again.
-    /// Returns `None` if the result does not fit, starts differently or may have lost its only NaN.
+    /// Returns `None` if the result does not fit, or may have lost its only NaN.
     pub(super) fn spliced(&self, sample: Sample, capacity: Capacity) -> Option<Chunk> {
         let mut reader = self.samples();
-        reader.next().filter(|first| first.time < sample.time)?;
-        let mut copy = self.clone();
-        let mut kept = reader.tail;
-        let mut next = reader.next();
+        let (mut kept, mut next) = (None, reader.next());
         while next.is_some_and(|known| known.time < sample.time) {
-            kept = reader.tail;
+            kept = Some(reader.tail);
             next = reader.next();
         }
         if let Some(replaced) = next.filter(|known| known.time == sample.time) {
             replaced.is_number().then_some(())?;
             next = reader.next();
         }
-        kept.has_nan = self.tail.has_nan;
-        copy.write_after(kept, sample, capacity).then_some(())?;
+        let mut copy = Chunk::new(sample);
+        if let Some(kept) = kept {
+            copy = self.clone();
+            copy.write_after(kept, sample, capacity).then_some(())?;
+        }
+        copy.tail.has_nan |= self.tail.has_nan;
         while let Some(later) = next {
             copy.push(later, capacity).then_some(())?;
             if copy.tail.context() == reader.tail.context() {

@@ -3,6 +3,7 @@
 mod aggregation;
 mod chunk;
 mod labels;
+mod last_bucket;
 mod reading;
 mod rules;
 mod samples;
@@ -172,6 +173,13 @@ impl TimeSeries {
 
     pub fn set_settings(&mut self, settings: Settings) {
         self.0.settings = settings;
+        self.drop_caches();
+    }
+
+    fn drop_caches(&mut self) {
+        for rule in self.0.links.iter_mut().flat_map(|links| &mut links.rules) {
+            rule.last_bucket = None;
+        }
     }
 
     pub fn label_set(&self) -> &Labels {
@@ -244,12 +252,21 @@ impl TimeSeries {
         self.0.samples.cost(from.max(self.horizon()), to)
     }
 
-    /// Returns the nearest numbers before and after an inclusive range.
-    pub fn neighbours(&self, from: u64, to: u64) -> (Option<Sample>, Option<Sample>) {
+    /// Returns the nearest numbers before and after an inclusive range, among those `within` another that pass a filter.
+    pub fn neighbours(
+        &self,
+        (from, to): (u64, u64),
+        within: (u64, u64),
+        passes: impl Fn(&Sample) -> bool,
+    ) -> (Option<Sample>, Option<Sample>) {
+        let counts = |sample: &Sample| sample.is_number() && passes(sample);
         let before = from
             .checked_sub(1)
-            .and_then(|end| self.reverse_range(0, end).find(Sample::is_number));
-        (before, self.range(to + 1, TIME_MAX).find(Sample::is_number))
+            .and_then(|end| self.reverse_range(within.0, end.min(within.1)).find(counts));
+        (
+            before,
+            self.range(within.0.max(to + 1), within.1).find(counts),
+        )
     }
 
     /// Whether `sample` is so close to the newest one that it should be dropped.
@@ -322,6 +339,8 @@ impl TimeSeries {
     /// Applies the result of a rule to its destination. Returns the number of samples that this has written or deleted.
     pub fn apply(&mut self, update: Update) -> usize {
         let capacity = self.0.settings.capacity();
+        // A restored series can have both a source and rules.
+        self.drop_caches();
         match update {
             Update::Closed(sample) if sample.time < self.horizon() => 0,
             Update::Closed(sample) | Update::Recomputed(sample) => self.store(sample),
@@ -344,10 +363,11 @@ impl TimeSeries {
             .take(measured)
             .map(|chunk| chunk.memory() + SHARING_BYTES)
             .sum();
-        let rules = self
-            .rules()
-            .iter()
-            .map(|rule| size_of::<Rule>() + rule.destination.len());
+        let rules = self.rules().iter().map(|rule| {
+            size_of::<Rule>()
+                + rule.destination.len()
+                + rule.last_bucket.as_deref().map_or(0, size_of_val)
+        });
         size_of::<Parts>()
             + self.0.links.as_deref().map_or(0, size_of_val)
             + self.0.samples.before_last.as_deref().map_or(0, size_of_val)

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use super::last_bucket::LastBucket;
 use super::{Accumulator, Aggregation, Buckets, Sample, TimeSeries};
 
 #[derive(Debug, Clone)]
@@ -14,6 +15,7 @@ pub struct Rule {
     /// The start of the bucket that `state` covers.
     pub(super) open: Option<u64>,
     pub(super) state: Accumulator,
+    pub(super) last_bucket: Option<Box<LastBucket>>,
 }
 
 /// A change to a destination.
@@ -41,6 +43,7 @@ impl Rule {
             buckets,
             open: None,
             state: Accumulator::new(kind),
+            last_bucket: None,
         }
     }
 
@@ -83,7 +86,44 @@ impl Rule {
             );
         }
         self.state.add(sample);
+        self.last_bucket.take_if(|last| !last.follow(sample));
         effects.work += 1;
+    }
+
+    /// Returns the state of the bucket with these edges, and the number after it if `twa` needs that.
+    fn aggregate(
+        &mut self,
+        series: &TimeSeries,
+        (start, end): (u64, u64),
+        effects: &mut Effects,
+    ) -> (Accumulator, Option<Sample>) {
+        let newest = series.last().filter(|it| (start..end).contains(&it.time));
+        if let Some(last) = self.last_bucket.as_ref().filter(|_| newest.is_some())
+            && last.applies_at(series.horizon())
+        {
+            return (last.state(), None);
+        }
+        let kind = self.state.kind;
+        let (previous, next) = if kind == Aggregation::Twa {
+            series.neighbours((start, end - 1), (0, super::TIME_MAX), |_| true)
+        } else {
+            (None, None)
+        };
+        effects.work += series.0.samples.cost(
+            previous.map_or(start, |sample| sample.time),
+            next.map_or(end, |sample| sample.time),
+        );
+        if let Some(newest) = newest {
+            let last = LastBucket::new(series, kind, (start, end), (previous, newest));
+            let state = last.state();
+            self.last_bucket = Some(Box::new(last));
+            return (state, None);
+        }
+        let mut state = Accumulator::for_bucket(kind, (start, end), previous);
+        series
+            .range(start, end - 1)
+            .for_each(|sample| state.add(sample));
+        (state, next)
     }
 
     /// Aggregates the bucket of `time` again. It is the open one unless it ends before `newest`. Returns whether it has
@@ -97,19 +137,7 @@ impl Rule {
     ) -> bool {
         let (start, end) = self.buckets.around(time);
         let kind = self.state.kind;
-        let (previous, next) = if kind == Aggregation::Twa {
-            series.neighbours(start, end - 1)
-        } else {
-            (None, None)
-        };
-        let mut state = Accumulator::for_bucket(kind, (start, end), previous);
-        series
-            .range(start, end - 1)
-            .for_each(|sample| state.add(sample));
-        effects.work += series.0.samples.cost(
-            previous.map_or(start, |sample| sample.time),
-            next.map_or(end, |sample| sample.time),
-        );
+        let (state, next) = self.aggregate(series, (start, end), effects);
         let has_samples = !state.is_empty();
         if newest < end {
             self.open = has_samples.then_some(start);
@@ -230,13 +258,24 @@ impl TimeSeries {
         copy
     }
 
+    /// Turns a clone into an independent series. Compaction could never move the chunks that it shares.
+    pub fn detach(&mut self) {
+        self.0.links = None;
+        self.0.samples.unshare();
+    }
+
     /// Updates the rules after one sample has changed or an inclusive range was deleted. `newest` is the time of the last
     /// sample before that.
     pub(super) fn revise_rules(&mut self, range: (u64, u64), newest: u64, effects: &mut Effects) {
         let Some(mut links) = self.0.links.take() else {
             return;
         };
+        let replacement = self
+            .last()
+            .filter(|last| range.0 == newest && last.time == newest);
         for rule in &mut links.rules {
+            rule.last_bucket
+                .take_if(|last| !replacement.is_some_and(|sample| last.follow(sample)));
             let was_open = rule.open.is_some();
             rule.revise(self, range, newest, effects);
             if was_open && rule.open.is_none() {

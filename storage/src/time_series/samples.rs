@@ -20,6 +20,9 @@ pub(super) struct Samples {
 }
 
 const BATCH: usize = 32;
+/// A late sample splits a chunk of more samples, so that the next ones near it decode little. Regular samples compress
+/// to two bits, and a chunk holds up to 16,000 of them.
+const REWRITTEN_SAMPLES_MAX: u32 = 1024;
 
 /// Decodes a range in batches, during which the decoder's state stays in registers.
 #[derive(Clone)]
@@ -116,6 +119,13 @@ impl Samples {
         self.chunks.push_back(Arc::new(chunk));
     }
 
+    /// Copies the chunks that a clone shares.
+    pub(super) fn unshare(&mut self) {
+        for chunk in &mut self.chunks {
+            Arc::make_mut(chunk);
+        }
+    }
+
     pub(super) fn drop_chunks_before(&mut self, time: u64) {
         while let Some(chunk) = self.chunks.pop_front_if(|chunk| chunk.last_time() < time) {
             self.count -= chunk.sample_count();
@@ -185,6 +195,10 @@ impl Samples {
             return 1;
         }
         let index = self.index_of(sample.time);
+        let capacity = Capacity {
+            samples: capacity.samples.min(REWRITTEN_SAMPLES_MAX),
+            ..capacity
+        };
         let Some(chunk) = self.chunks[index].spliced(sample, capacity) else {
             return self.merge_into(index, &[sample], capacity);
         };

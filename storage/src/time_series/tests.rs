@@ -234,3 +234,33 @@ fn labels_keep_strings_and_counts_of_any_length() {
         assert!(Labels::from_iter(pairs.clone()).iter().eq(pairs));
     }
 }
+
+#[test]
+fn late_samples_and_increments_take_bounded_work() {
+    let settings = Settings {
+        chunk_size: 4096,
+        ..SETTINGS
+    };
+    let work = |series: &mut TimeSeries, time| {
+        let mut effects = Effects::default();
+        let sample = Sample { time, value: 1.0 };
+        series
+            .add(sample, DuplicatePolicy::Last, &mut effects)
+            .unwrap();
+        effects.work
+    };
+    let mut backfilled = TimeSeries::new(settings, Labels::default());
+    for time in (0..5000).rev() {
+        assert!(work(&mut backfilled, time) <= 1025, "{time}");
+    }
+    assert!(backfilled.range(0, TIME_MAX).map(|it| it.time).eq(0..5000));
+
+    let mut counter = TimeSeries::new(settings, Labels::default());
+    counter.resume_rule(b"daily", Aggregation::Avg, 86_400_000, 0);
+    for time in 0..5000 {
+        assert!(
+            work(&mut counter, time) + work(&mut counter, time) < 10,
+            "{time}"
+        );
+    }
+}

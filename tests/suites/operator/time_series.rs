@@ -377,3 +377,119 @@ fn a_group_agrees_on_the_times_of_increments_after_it_leaves_redis() {
         2
     ) == samples));
 }
+
+#[test]
+fn a_reverse_range_has_the_buckets_of_a_forward_one() {
+    let node = start_node(&[]);
+    let mut rng = almandine_storage::Rng::new(almandine_tests::seed());
+    call(&node, "TS.CREATE k DUPLICATE_POLICY last");
+    for _ in 0..40 {
+        let value = ["1", "2", "5", "-3", "nan"][rng.below(5)];
+        call(&node, &format!("TS.ADD k {} {value}", 20 + rng.below(300)));
+    }
+    for _ in 0..1000 {
+        let kind = ["first", "last", "count", "max", "first,last,sum"][rng.below(5)];
+        let filter = ["", "FILTER_BY_VALUE 1 2"][rng.below(2)];
+        let (from, length, bucket) = (rng.below(350), rng.below(80), 1 + rng.below(15));
+        let empty = ["", "EMPTY"][rng.below(2)];
+        let query = format!(
+            "k {from} {} {filter} AGGREGATION {kind} {bucket} {empty}",
+            from + length
+        );
+        let rows = |command: &str| {
+            call(&node, &format!("{command} {query}"))
+                .elements()
+                .expect("rows")
+        };
+        let mut reversed = rows("TS.REVRANGE");
+        reversed.reverse();
+        assert_eq!(rows("TS.RANGE"), reversed, "{query}");
+    }
+}
+
+#[test]
+fn replies_follow_redis_8_where_redis_stack_differs() {
+    let node = start_node(&[]);
+    call(
+        &node,
+        "TS.ADD valve 5 1; TS.ADD valve 45 0; TS.ADD wind 10 nan LABELS kind wind",
+    );
+    for (request, reply) in [
+        (
+            "TS.RANGE valve 10 29 AGGREGATION last 10 EMPTY",
+            "10 1 20 1",
+        ),
+        (
+            "TS.RANGE valve 30 99 AGGREGATION count 10 EMPTY",
+            "30 0 40 1",
+        ),
+        (
+            "TS.RANGE valve 10 + FILTER_BY_VALUE 1 1 AGGREGATION count 10 EMPTY",
+            "",
+        ),
+        ("TS.REVRANGE valve - + AGGREGATION last 50", "0 0"),
+        (
+            "TS.MRANGE - + FILTER kind=wind GROUPBY kind REDUCE count",
+            "kind=wind  10 0",
+        ),
+    ] {
+        assert_eq!(flat(call(&node, request)), reply, "{request}");
+    }
+    assert!(flat(call(&node, "TS.INFO valve")).contains("duplicatePolicy block"));
+}
+
+#[test]
+fn automatic_rules_reach_a_replica_and_the_aof_without_the_policy() {
+    let mut node = start_node(&["--appendonly", "yes"]);
+    let mut replica = start_node(&[]);
+    node.allow_lost_links();
+    replica.allow_lost_links();
+    call(&replica, &format!("REPLICAOF 127.0.0.1 {}", port(&node)));
+    call(&node, "SET taken_MAX_1000 text; WAIT 1 0");
+    let policy = [
+        "CONFIG",
+        "SET",
+        "ts-compaction-policy",
+        "max:1s:1h;sum:1s:0:500m",
+    ];
+    node.client().call(&policy).expect("a reply");
+    call(
+        &node,
+        "TS.CREATE plain; TS.ADD taken 1 1; TS.INCRBY counter 1 TIMESTAMP 1;
+         TS.ADD boiler 100 60 LABELS room hall; TS.ADD boiler 900 64; TS.ADD boiler 1600 61; WAIT 1 0",
+    );
+    let check = |node: &TestNode| {
+        assert_eq!(flat(call(node, "DBSIZE")), "10");
+        assert_eq!(flat(call(node, "TS.RANGE boiler_MAX_1000 - +")), "0 64");
+        assert_eq!(
+            flat(call(node, "TS.RANGE boiler_SUM_1000_500 - +")),
+            "0 60 500 64"
+        );
+        let labelled = call(
+            node,
+            "TS.QUERYINDEX room=hall aggregation=MAX time_bucket=1000",
+        );
+        assert_eq!(flat(labelled), "boiler_MAX_1000");
+        digest(node)
+    };
+    let expected = check(&node);
+    assert_eq!(check(&replica), expected);
+    node.restart(&[]);
+    assert_eq!(check(&node), expected);
+}
+
+#[test]
+fn automatic_rules_in_a_cluster_need_a_hash_tag() {
+    let node = start_node(&[
+        "--cluster-enabled",
+        "yes",
+        "--ts-compaction-policy",
+        "max:1s:0",
+    ]);
+    call(&node, "CLUSTER ADDSLOTSRANGE 0 16383");
+    let is_accepted = |line: &str| matches!(node.client().line(line), Ok(Value::Integer(_)));
+    assert!(wait_until(TIMEOUT, || is_accepted("TS.ADD {b}raw 1 1")));
+    let refusal = format!("{:?}", node.client().line("TS.ADD raw 1 1"));
+    assert!(refusal.contains("needs a hash tag"), "{refusal}");
+    assert_eq!(flat(call(&node, "DBSIZE")), "2");
+}

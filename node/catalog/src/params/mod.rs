@@ -57,6 +57,7 @@ use almandine_protocol::Limits;
 use almandine_storage::rdb::{ChecksumMode, Compression, Family, LoadChecks, Verify, Versions};
 use almandine_storage::{Access, Thresholds};
 
+pub use self::time_series::{AutomaticRule, CompactionPolicy};
 pub use crate::params::compound::{OutputLimit, OutputLimits, SavePoint, ShutdownOptions};
 pub use crate::params::entry::{Change, Param, Support};
 pub use crate::params::enums::{

@@ -3,7 +3,10 @@
 /// The arguments of a library, and the parameters that they set.
 type Arguments = &'static [(&'static str, &'static str)];
 
-const SEARCH: Arguments = &[("DEFAULT_DIALECT", "search-default-dialect")];
+const SEARCH: Arguments = &[
+    ("DEFAULT_DIALECT", "search-default-dialect"),
+    ("MAXSEARCHRESULTS", "search-max-search-results"),
+];
 const TIME_SERIES: Arguments = &[
     ("CHUNK_SIZE_BYTES", "ts-chunk-size-bytes"),
     ("CHUNK_TYPE", "ts-encoding"),

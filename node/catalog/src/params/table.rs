@@ -29,7 +29,7 @@ use crate::params::password::Sha256Hex;
 use crate::params::probability::Probability;
 use crate::params::security::Words;
 use crate::params::switch::YesNoOr;
-use crate::params::time_series::Difference;
+use crate::params::time_series::{CompactionPolicy, Difference, Rules};
 use crate::params::version::{DottedVersion, RedisVersion};
 
 const I32: i64 = i32::MAX as i64;
@@ -39,7 +39,6 @@ const I64: i64 = i64::MAX;
 const CLUSTER: Support = Inert("Almandine's Raft-based cluster does not implement this setting");
 const SEARCH_LIMIT: Support =
     Inert("search has fixed limits, and fails instead of truncating a result");
-const LAZYFREE: Support = Inert("only UNLINK, flushes and eviction free values in the background");
 const ALLOCATOR: Support = Inert("memory compaction paces itself");
 const TITLE: Support = Inert("the process title is never changed");
 const NO_CPU_LIST: Support = Inert("threads are not pinned to CPUs; use taskset");
@@ -176,7 +175,7 @@ parameters! {
         search_on_timeout: String = "fail", Text::ANY, Live, Inert("a query that times out always fails"), Free, "Whether a search query that times out fails or returns a partial result.";
         search_min_prefix: i64 = "1", Int::new(-1, i64::MAX), Live, SEARCH_LIMIT, Free, "Shortest prefix in a search query.";
         search_max_prefix_expansions: i64 = "200000", Int::new(-1, i64::MAX), Live, SEARCH_LIMIT, Free, "Limit on the terms that the patterns of a search query match.";
-        search_max_search_results: i64 = "1000000", Int::new(-1, i64::MAX), Live, SEARCH_LIMIT, Free, "Limit on the results of FT.SEARCH.";
+        search_max_search_results: i64 = "1000000", Int::new(-1, i64::MAX), Live, Works, Equal, "Limit on each number of FT.SEARCH's LIMIT. -1 means none.";
         search_max_aggregate_results: i64 = "2147483648", Int::new(-1, i64::MAX), Live, SEARCH_LIMIT, Free, "Limit on the results of FT.AGGREGATE.";
         search_query_memory: u64 = "536870912", Int::memory(), Live, Works, AtLeast, "Limit on the results that running search queries and open cursors hold together, in addition to `maxmemory`. Above 32mb, at most a quarter of `maxmemory` is used.";
         maxmemory_samples: usize = "5", Int::new(1, 64), Live, Works, Free, "Number of keys sampled per eviction. Higher values are more accurate but use more CPU.";
@@ -187,9 +186,9 @@ parameters! {
         lfu_decay_time: u32 = "1", Int::new(0, I32), Live, Works, Free, "Idle minutes per decrement of a key's LFU counter. 0 disables decay.";
         active_expire_effort: u32 = "1", Int::new(1, 10), Live, Inert("active expiry paces itself"), Free, "Effort spent on active expiration, from 1 to 10.";
         lazyfree_lazy_eviction: bool = "yes", YesNo, Live, Works, Free, "Free large evicted collections on a background thread.";
-        lazyfree_lazy_expire: bool = "yes", YesNo, Live, LAZYFREE, Free, "Free expired values on a background thread.";
-        lazyfree_lazy_server_del: bool = "yes", YesNo, Live, LAZYFREE, Free, "Free overwritten or implicitly deleted values on a background thread.";
-        lazyfree_lazy_user_del: bool = "yes", YesNo, Live, LAZYFREE, Free, "Make DEL free values on a background thread.";
+        lazyfree_lazy_expire: bool = "yes", YesNo, Live, Works, Free, "Free large expired collections on a background thread.";
+        lazyfree_lazy_server_del: bool = "yes", YesNo, Live, Works, Free, "Free large collections that a command overwrites or deletes in passing on a background thread.";
+        lazyfree_lazy_user_del: bool = "yes", YesNo, Live, Works, Free, "Make DEL free large collections on a background thread.";
         lazyfree_lazy_user_flush: bool = "yes", YesNo, Live, Works, Free, "Make FLUSHALL and FLUSHDB default to ASYNC.";
         activerehashing: bool = "yes", YesNo, Live, Inert("hash tables grow one bucket at a time"), Free, "Rehash tables incrementally while the server is idle.";
         activedefrag: bool = "yes", YesNo, Live, Works, Free, "Compact memory in the background, so that the resident size follows the data.";
@@ -217,7 +216,7 @@ parameters! {
         ts_chunk_size_bytes: u32 = "4096", Int::new(48, 1 << 20), Live, Works, Free, "Default chunk size of a new time series, rounded up to a multiple of 8. No chunk grows beyond 4096 bytes.";
         ts_ignore_max_time_diff: u64 = "0", Int::new(0, I64), Live, Works, Equal, "Default time difference of IGNORE for a new time series, in milliseconds.";
         ts_ignore_max_val_diff: f64 = "0", Difference, Live, Works, Equal, "Default value difference of IGNORE for a new time series.";
-        ts_compaction_policy: String = "", Text::ANY, Live, Refused("rules are not created automatically (use TS.CREATERULE)"), Free, "Rules that every new time series gets.";
+        ts_compaction_policy: CompactionPolicy = "", Rules, Live, Works, Equal, "Rules that a time series gets when TS.ADD, TS.INCRBY or TS.DECRBY creates it, such as `avg:1M:7d;max:1h:0`.";
         ts_encoding: &'static str = "compressed", Choice(&["compressed", "uncompressed"]), Live, Inert("samples in memory are always compressed"), Free, "Default encoding of a new time series.";
         ts_num_threads: u16 = "3", Int::new(1, 16), Startup, Inert("label queries run on the command thread"), Free, "Number of threads for label queries in a cluster.";
     }

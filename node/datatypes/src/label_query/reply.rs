@@ -11,7 +11,7 @@ use crate::CommandResult;
 use crate::time_series::{Rows, write_sample};
 
 const UNREADABLE: CommandError = CommandError::new(
-    "ERR TSDB: current user doesn't have read permission to one or more keys that match the specified filter",
+    "NOPERM TSDB: current user doesn't have read permission to one or more keys that match the specified filter",
 );
 
 impl Query<'_> {
@@ -160,8 +160,10 @@ fn merge(members: &[&Match], ranges: &Ranges<'_>, reducer: Aggregation) -> Rows 
 }
 
 fn reduce(samples: &[Sample], reducer: Aggregation) -> f64 {
-    let counts_nan = matches!(reducer, Aggregation::CountNan | Aggregation::CountAll);
-    if !counts_nan && samples.iter().all(|sample| sample.value.is_nan()) {
+    use Aggregation::{Count, CountAll, CountNan};
+    if !matches!(reducer, Count | CountNan | CountAll)
+        && samples.iter().all(|sample| sample.value.is_nan())
+    {
         return f64::NAN;
     }
     let mut accumulator = Accumulator::new(reducer);

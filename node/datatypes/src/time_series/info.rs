@@ -38,10 +38,12 @@ pub(super) fn info(call: &mut Call<'_>) -> CommandResult {
     reply.simple("chunkType");
     reply.simple(encoding_name(settings));
     reply.simple("duplicatePolicy");
-    match settings.policy {
-        Some(policy) => reply.simple(policy.name()),
-        None => reply.null(),
-    }
+    reply.simple(
+        settings
+            .policy
+            .unwrap_or(call.params.ts_duplicate_policy)
+            .name(),
+    );
     reply.simple("labels");
     write_labels(reply, series.label_set());
     reply.simple("sourceKey");

@@ -18,11 +18,15 @@ fn view<'d>(keys: &'d Db, key: &[u8]) -> Option<&'d TimeSeries> {
     }
 }
 
+pub(super) fn share_slot(keys: &Db, one: &[u8], other: &[u8]) -> bool {
+    let slot = |key| keys.tables.slot_of_hash(keys.tables.hash(key));
+    slot(one) == slot(other)
+}
+
 /// Returns the series `other`, which the series `key` names.
 fn follow<'c>(call: &'c mut Call<'_>, key: &[u8], other: &[u8]) -> Option<&'c TimeSeries> {
-    let slot = |key| call.keys.tables.slot_of_hash(call.keys.tables.hash(key));
     // A restored series can name any key, but another slot may be on another node.
-    if key == other || slot(key) != slot(other) {
+    if key == other || !share_slot(call.keys, key, other) {
         return None;
     }
     call.changes.follow_link(call.db, key, other);

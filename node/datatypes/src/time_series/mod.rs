@@ -1,5 +1,6 @@
 //! Time series commands that name their keys. The engine has the entries of those that can create a key or block.
 
+mod creation;
 mod entries;
 mod info;
 mod join;

@@ -121,7 +121,7 @@ impl<'a> Words<'a> {
     }
 }
 
-fn defaults(params: &Params) -> Settings {
+pub(super) fn defaults(params: &Params) -> Settings {
     Settings {
         retention: params.ts_retention_policy,
         chunk_size: params.ts_chunk_size_bytes.next_multiple_of(8),

@@ -110,14 +110,38 @@ impl RangeOptions {
             Some(time) => (self.from, self.to.min(time + margin)),
             None => (self.from, self.to),
         };
-        if !self.aggregations().contains(&Aggregation::Twa) {
+        if !self.needs_neighbours(self.aggregations()) {
             return series.range_cost(from, to);
         }
-        // `twa` reads twice, and as far as the nearest numbers.
-        let (before, after) = series.neighbours(from, to);
+        // Such a query may read twice, and as far as the nearest numbers.
+        let (before, after) = self.neighbours(series, (from, to));
+        let (earliest, latest) = self.passing_times();
         2 * series.range_cost(
-            before.map_or(0, |sample| sample.time),
-            after.map_or(TIME_MAX, |sample| sample.time),
+            before.map_or(earliest.min(from), |sample| sample.time),
+            after.map_or(latest.max(to), |sample| sample.time),
+        )
+    }
+
+    /// Whether the result depends on samples outside the range: `twa` interpolates, and EMPTY fills a gap at either end.
+    fn needs_neighbours(&self, kinds: &[Aggregation]) -> bool {
+        kinds.contains(&Aggregation::Twa)
+            || self.grouping.as_ref().is_some_and(|it| it.reports_empty)
+    }
+
+    fn neighbours(
+        &self,
+        series: &TimeSeries,
+        range: (u64, u64),
+    ) -> (Option<Sample>, Option<Sample>) {
+        series.neighbours(range, self.passing_times(), |sample| self.passes(sample))
+    }
+
+    /// Returns the earliest and the latest time that FILTER_BY_TS lets pass.
+    fn passing_times(&self) -> (u64, u64) {
+        let times = self.times.as_deref().unwrap_or_default();
+        (
+            times.first().copied().unwrap_or(0),
+            times.last().copied().unwrap_or(TIME_MAX),
         )
     }
 
@@ -132,7 +156,7 @@ impl RangeOptions {
     }
 }
 
-/// As in Redis Stack, a reverse query also aggregates in reverse, so its `first` is the newest sample of a bucket.
+/// A reverse query returns the same buckets as a forward one, but aggregates their samples newest first, as Redis does.
 pub(super) struct Query<'a> {
     pub(super) options: &'a RangeOptions,
     pub(super) series: &'a TimeSeries,
@@ -200,6 +224,27 @@ impl Query<'_> {
         }
     }
 
+    /// `first` and `last` refer to time, and an accumulator to the order of its samples.
+    fn in_reading_order(&self, kind: Aggregation) -> Aggregation {
+        match kind {
+            Aggregation::First if self.is_reverse => Aggregation::Last,
+            Aggregation::Last if self.is_reverse => Aggregation::First,
+            kind => kind,
+        }
+    }
+
+    /// Returns the result for a bucket. `next` is the number that the query reads after it.
+    fn value(&self, kind: Aggregation, state: &Accumulator, next: Option<Sample>) -> f64 {
+        match kind {
+            Aggregation::First if state.is_empty() => f64::NAN,
+            // An empty bucket repeats the last number before it in time.
+            Aggregation::Last if state.is_empty() && self.is_reverse => {
+                next.map_or(f64::NAN, |sample| sample.value)
+            }
+            _ => state.value_before(next),
+        }
+    }
+
     fn aggregate(
         &self,
         grouping: &Grouping,
@@ -207,16 +252,18 @@ impl Query<'_> {
         budget: &mut Budget,
     ) -> Result<Rows, CommandError> {
         let RangeOptions { from, to, .. } = *self.options;
-        // Only `twa` looks beyond a bucket, and beyond the range.
-        let interpolates = self.kinds.contains(&Aggregation::Twa);
-        let (mut previous, beyond) = if interpolates {
-            self.ordered(self.series.neighbours(from, to))
+        let (mut previous, beyond) = if self.options.needs_neighbours(self.kinds) {
+            self.ordered(self.options.neighbours(self.series, (from, to)))
         } else {
             (None, None)
         };
+        let looks_ahead = self.kinds.iter().any(|kind| match kind {
+            Aggregation::Last => self.is_reverse && grouping.reports_empty,
+            kind => *kind == Aggregation::Twa,
+        });
         let mut ahead = samples
             .clone()
-            .take_while(|_| interpolates)
+            .take_while(|_| looks_ahead)
             .filter(Sample::is_number)
             .peekable();
         let mut pending = samples.next();
@@ -237,11 +284,9 @@ impl Query<'_> {
             let is_inside = |sample: &Sample| (start..end).contains(&sample.time);
             let edges = self.ordered((start.max(from), end.min(to)));
             states.clear();
-            states.extend(
-                self.kinds
-                    .iter()
-                    .map(|kind| Accumulator::for_bucket(*kind, edges, previous)),
-            );
+            states.extend(self.kinds.iter().map(|kind| {
+                Accumulator::for_bucket(self.in_reading_order(*kind), edges, previous)
+            }));
             if pending.filter(is_inside).is_none() {
                 budget.spend(EMPTY_STEPS * rows.width)?;
             }
@@ -254,8 +299,9 @@ impl Query<'_> {
             if grouping.reports_empty || !states.iter().all(Accumulator::is_empty) {
                 let next = ahead.peek().copied().or(beyond);
                 rows.times.push((start + grouping.offset).min(TIME_MAX));
+                let values = self.kinds.iter().zip(&states);
                 rows.values
-                    .extend(states.iter().map(|state| state.value_before(next)));
+                    .extend(values.map(|(kind, state)| self.value(*kind, state, next)));
             }
             adjacent = self.ordered((start.checked_sub(1), Some(end))).1;
         }

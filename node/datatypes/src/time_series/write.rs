@@ -3,9 +3,10 @@
 use almandine_catalog::CommandError;
 use almandine_protocol::number;
 use almandine_storage::time_series::{DuplicatePolicy, Effects, Refusal, Sample, Settings};
-use almandine_storage::{Kind, TimeSeries, Value};
+use almandine_storage::{Kind, TimeSeries};
 
-use super::options::{Words, encoding_name};
+use super::creation::{insert, insert_with_rules};
+use super::options::Words;
 use super::range_options::parse_bounds;
 use super::{INVALID_TIME, WRONG_TYPE, links, modified, series_mut};
 use crate::{Call, CommandResult, work};
@@ -69,41 +70,13 @@ fn parse_sample(call: &Call<'_>, at: usize) -> Result<Sample, CommandError> {
     })
 }
 
-/// Stores an empty series under the first key.
-fn insert(call: &mut Call<'_>, series: TimeSeries) {
-    let key = call.args.at(1);
-    if call.changes.is_journalled() {
-        let settings = series.settings();
-        let Settings {
-            retention,
-            chunk_size,
-            ignored_time,
-            ignored_value,
-            ..
-        } = settings;
-        let encoding = encoding_name(settings);
-        let options = format!(
-            "RETENTION {retention} CHUNK_SIZE {chunk_size} ENCODING {encoding} IGNORE {ignored_time} {ignored_value:?}"
-        );
-        let mut request = vec![b"TS.CREATE", key];
-        request.extend(options.split(' ').map(str::as_bytes));
-        if let Some(policy) = settings.policy {
-            request.extend([b"DUPLICATE_POLICY", policy.name().as_bytes()]);
-        }
-        request.push(b"LABELS");
-        request.extend(series.labels().flat_map(<[&[u8]; 2]>::from));
-        call.changes.journal(&request);
-    }
-    call.keys.insert(key, Value::TimeSeries(series), None);
-}
-
 pub fn create(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
     let series = Words(&Vec::from_iter(call.args.from(2))).new_series(call)?;
     if call.keys.contains(key) {
         return Err(CommandError::new("ERR TSDB: key already exists"));
     }
-    insert(call, series);
+    insert(call, key, series);
     modified(call, key, "ts.create");
     call.reply.ok();
     Ok(())
@@ -211,7 +184,7 @@ fn apply_options(call: &mut Call<'_>) -> Result<Option<DuplicatePolicy>, Command
         Some(Kind::TimeSeries) => words.policy("on_duplicate"),
         Some(_) => Err(NOT_SERIES),
         None => {
-            insert(call, words.new_series(call)?);
+            insert_with_rules(call, words.new_series(call)?)?;
             Ok(None)
         }
     }
@@ -320,7 +293,7 @@ fn add_to_newest(call: &mut Call<'_>, sign: f64) -> CommandResult {
         ));
     }
     if let Some(series) = new {
-        insert(call, series);
+        insert_with_rules(call, series)?;
     }
     let sample = Sample {
         time,

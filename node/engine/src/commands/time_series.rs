@@ -26,7 +26,24 @@ fn run_at(call: &mut NodeCall<'_>, handler: KeyHandler, time: Option<i64>) -> Co
     handler(&mut call)
 }
 
+/// Redis's stream leaves automatic rules to each node's policy, so they are as local as the times that it leaves out. Our
+/// journal creates a series before its first sample.
+fn note_automatic_rules(call: &mut NodeCall<'_>) {
+    if call.origin.is_replay()
+        && !call.params.ts_compaction_policy.rules.is_empty()
+        && !call.dbs[call.db].contains(call.args.at(1))
+    {
+        call.registries.sample_times.assign();
+    }
+}
+
+fn add(call: &mut NodeCall<'_>) -> CommandResult {
+    note_automatic_rules(call);
+    run_creating(call, time_series::add)
+}
+
 fn run_incrementing(call: &mut NodeCall<'_>, handler: KeyHandler) -> CommandResult {
+    note_automatic_rules(call);
     let mut rest = call
         .args
         .from(3)
@@ -115,7 +132,7 @@ pub(super) const COMMANDS: &[Command] = &[
         args: "key:key timestamp value:double [ON_DUPLICATE override] \
                [RETENTION retention:integer] [ENCODING encoding] [CHUNK_SIZE size:integer] [DUPLICATE_POLICY policy] \
                [IGNORE ignore=(time:integer difference:double)] [LABELS labels=(label value)...]",
-        run: Run::Node(|call| run_creating(call, time_series::add)),
+        run: Run::Node(add),
         ..WRITER
     },
     Command {

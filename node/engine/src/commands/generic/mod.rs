@@ -58,7 +58,7 @@ fn copy(call: &mut NodeCall<'_>) -> CommandResult {
         .kind_before_overwrite(&mut call.dbs[target_db], target);
     if is_possible && let Some((mut value, expire_at)) = call.dbs[call.db].duplicate(source) {
         if let Value::TimeSeries(series) = &mut value {
-            *series = series.unlinked();
+            series.detach();
         }
         if !is_target_missing {
             value = call.dbs[target_db].inherit_etag(target, value);

@@ -76,6 +76,8 @@ features! {
     Gossip: 14, false;
     /// Numbered databases in a cluster, and whole databases.
     Databases: 15, true;
+    /// Search indexes in eleven more languages, or with SVS-VAMANA.
+    SearchLanguages: 16, true;
 }
 
 impl ClusterVersion {

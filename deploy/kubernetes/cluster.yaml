@@ -121,7 +121,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine-cluster}
       containers:
         - name: almandine
-          image: "almandine:0.8.9"
+          image: "almandine:0.9.0"
           imagePullPolicy: IfNotPresent
           args:
             - --ack-mode

@@ -113,7 +113,7 @@ impl Change {
             Change::Settings(update) => update
                 .entries
                 .keys()
-                .map(|key| key.kind.feature().version())
+                .map(|key| key.feature().version())
                 .fold(Feature::Managed.version(), Ord::max),
             Change::Migration { .. } | Change::Goal { .. } => Feature::Managed.version(),
             Change::SetClientAddress { .. } => Feature::ClientAddresses.version(),

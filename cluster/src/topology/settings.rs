@@ -109,18 +109,21 @@ impl SettingKind {
         )
     }
 
-    pub(super) fn feature(self) -> Feature {
-        match self {
-            SettingKind::Index | SettingKind::Alias => Feature::Search,
-            SettingKind::Dictionary | SettingKind::Extension => Feature::SearchOptions,
-            _ => Feature::Managed,
-        }
-    }
-
     pub fn key(self, name: &[u8]) -> SettingKey {
         SettingKey {
             kind: self,
             name: name.to_vec(),
+        }
+    }
+}
+
+impl SettingKey {
+    pub(super) fn feature(&self) -> Feature {
+        match self.kind {
+            SettingKind::Index | SettingKind::Alias => Feature::Search,
+            SettingKind::Extension if *self == languages() => Feature::SearchLanguages,
+            SettingKind::Dictionary | SettingKind::Extension => Feature::SearchOptions,
+            _ => Feature::Managed,
         }
     }
 }
@@ -155,7 +158,17 @@ fn extension() -> SettingKey {
     SettingKind::Extension.key(b"search")
 }
 
+fn languages() -> SettingKey {
+    SettingKind::Extension.key(b"languages")
+}
+
 impl SettingsUpdate {
+    /// Adds a mark that keeps out the releases without [`Feature::SearchLanguages`].
+    pub fn require_search_languages(&mut self) {
+        self.entries
+            .insert(languages(), Some(SettingValue::Defined(Vec::new())));
+    }
+
     /// Adds the mark of [`SettingKind::Extension`].
     pub fn extend_settings(&mut self) {
         self.entries

@@ -111,10 +111,6 @@ impl DocSet {
         self.0.iter().map(DocId)
     }
 
-    pub(crate) fn is_subset(&self, other: &DocSet) -> bool {
-        self.0.is_subset(&other.0)
-    }
-
     pub(crate) fn intersection_len(&self, other: &DocSet) -> u64 {
         self.0.intersection_len(&other.0)
     }

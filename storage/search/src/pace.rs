@@ -5,7 +5,7 @@ use std::task::Poll;
 use std::time::Instant;
 
 /// The work between two readings of the clock. A unit is about a nanosecond.
-const WORK_UNTIMED: usize = 20_000;
+pub(crate) const WORK_UNTIMED: usize = 20_000;
 
 pub(crate) struct Pace {
     pub(crate) slice_end: Cell<Instant>,
@@ -30,6 +30,11 @@ impl Pace {
     pub(crate) fn is_over_after(&self, work: usize) -> bool {
         self.work.update(|it| it + work);
         self.work.get() >= WORK_UNTIMED && self.is_over()
+    }
+
+    /// Like [`Pace::pause`], for steps that are too short to time.
+    pub(crate) fn pause_after(&self, work: usize) -> impl Future<Output = ()> + use<> {
+        yield_if(self.is_over_after(work))
     }
 
     /// Yields if the slice is over. Keys and indexes may change meanwhile.

@@ -4,11 +4,12 @@
 
 use multiversion::multiversion;
 
+use super::byte_dot;
 use super::rows::Rows;
 use crate::table::prefetch;
 
 /// Prefetch distance in vectors.
-const PREFETCH_DISTANCE: usize = 4;
+const PREFETCH_DISTANCE: usize = 6;
 const CACHE_LINE: usize = 64;
 
 /// Accumulator lanes for float sums, as many as Redis uses with AVX2.
@@ -22,22 +23,19 @@ fn for_each_row<T>(
     sums: &mut Vec<f32>,
     sum: impl Fn(&[T]) -> f32,
 ) {
-    let fetch = |row_id: u32| {
-        let row = rows.get(row_id).as_ptr_range();
-        let bytes = row.end.addr() - row.start.addr();
-        for offset in (0..bytes).step_by(CACHE_LINE) {
-            prefetch(row.start.cast::<u8>().wrapping_add(offset));
+    let count = row_ids.len();
+    for ahead in 0..count + PREFETCH_DISTANCE.min(count) {
+        if ahead < count {
+            let row = rows.get(row_ids[ahead]);
+            let mut offset = 0;
+            while offset < size_of_val(row) {
+                prefetch(row.as_ptr().cast::<u8>().wrapping_add(offset));
+                offset += CACHE_LINE;
+            }
         }
-    };
-    row_ids
-        .iter()
-        .take(PREFETCH_DISTANCE)
-        .for_each(|row_id| fetch(*row_id));
-    for (index, row_id) in row_ids.iter().enumerate() {
-        if let Some(next) = row_ids.get(index + PREFETCH_DISTANCE) {
-            fetch(*next);
+        if let Some(at) = ahead.checked_sub(PREFETCH_DISTANCE.min(count)) {
+            sums.push(sum(rows.get(row_ids[at])));
         }
-        sums.push(sum(rows.get(*row_id)));
     }
 }
 
@@ -106,13 +104,13 @@ fn total(lanes: [f32; LANES]) -> f32 {
 }
 
 /// Computes `f32` dot products.
-#[multiversion(targets("x86_64+avx2+fma"))]
+#[multiversion(targets("x86_64+avx512f", "x86_64+avx2+fma"))]
 pub(super) fn dot_f32(from: &[f32], rows: &Rows<f32>, row_ids: &[u32], sums: &mut Vec<f32>) {
     sum_rows(from, rows, row_ids, sums, |from, to| from * to);
 }
 
 /// Computes squared Euclidean distances.
-#[multiversion(targets("x86_64+avx2+fma"))]
+#[multiversion(targets("x86_64+avx512f", "x86_64+avx2+fma"))]
 pub(super) fn squared_distance(
     from: &[f32],
     rows: &Rows<f32>,
@@ -124,17 +122,10 @@ pub(super) fn squared_distance(
     });
 }
 
-/// Computes `i8` dot products, which fit in 32 bits even at the maximum dimension.
-#[multiversion(targets("x86_64+avx2"))]
+/// Computes `i8` dot products.
 pub(super) fn dot_i8(from: &[i8], rows: &Rows<i8>, row_ids: &[u32], sums: &mut Vec<f32>) {
-    for_each_row(rows, row_ids, sums, |to| {
-        // A closure here would not be inlined into `fold`, which is compiled without the target's features.
-        let mut sum = 0_i32;
-        for (from, to) in from.iter().zip(to) {
-            sum = sum.wrapping_add(i32::from(*from).wrapping_mul(i32::from(*to)));
-        }
-        sum as f32
-    });
+    let dot = byte_dot::fastest();
+    for_each_row(rows, row_ids, sums, |to| dot(from, to) as f32);
 }
 
 /// Computes Hamming distances.

@@ -135,7 +135,7 @@ impl Vectors {
     /// Appends a vector in its stored form. Returns `false` if its size is wrong.
     fn push_raw(&mut self, bytes: &[u8], range: f32) -> bool {
         match self {
-            Vectors::Floats(rows, _) => {
+            Vectors::Floats(rows, ..) => {
                 let (floats, rest) = bytes.as_chunks::<4>();
                 let fits = floats.len() == rows.width() && rest.is_empty();
                 if fits {

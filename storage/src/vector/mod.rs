@@ -10,6 +10,7 @@
 //! HNSW is a layered graph that links each vector to its near neighbours, for approximate searches.
 
 mod bridges;
+mod byte_dot;
 mod graph;
 mod index;
 mod kernels;
@@ -17,6 +18,7 @@ mod loader;
 mod projection;
 mod rows;
 mod search;
+mod sketch;
 #[cfg(test)]
 mod tests;
 mod vectors;

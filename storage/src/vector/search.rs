@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 use super::graph::Graph;
 use super::vectors::{VectorRef, Vectors};
+use crate::prefetch;
 
 /// Vectors compared per batch.
 const BATCH: usize = 64;
@@ -34,7 +35,7 @@ impl Neighbour {
         self.0 as u32
     }
 
-    pub(super) fn distance(self) -> f32 {
+    pub fn distance(self) -> f32 {
         let ordered = (self.0 >> 32) as u32;
         f32::from_bits(match ordered & Neighbour::SIGN {
             0 => !ordered,
@@ -226,6 +227,10 @@ impl GraphSearch {
             }
             let links = graph.node(next.index()).links(level);
             self.visited.insert_all(links, &mut fresh);
+            // The nearest open node is usually next, and reaching its links takes two reads from memory.
+            if let Some(Reverse(later)) = self.open.peek().filter(|it| it.0.index() < graph.len()) {
+                prefetch::read_all(graph.node(later.index()).links(level));
+            }
             vectors.distances(from, &fresh, &mut self.found);
             *budget = budget.saturating_sub(fresh.len() * vectors.width());
         }

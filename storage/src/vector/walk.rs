@@ -78,7 +78,7 @@ impl VectorIndex {
         })
     }
 
-    /// Makes about `comparisons` more. The result has the positions and distances of accepted vectors, nearest first.
+    /// Makes about `comparisons` more. The result has the positions and estimated distances of accepted vectors, nearest first.
     pub fn continue_walk(
         &self,
         mut walk: Walk,

@@ -250,6 +250,8 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency("hashbrown", &["storage/search/src/index/dictionary.rs"]),
     dependency("roaring", &["storage/search/src/"]),
     dependency("rust_stemmers", &["storage/search/src/text/mod.rs"]),
+    dependency("frostem", &["storage/search/src/text/mod.rs"]),
+    dependency("opencc_characters", &["storage/search/src/text/chinese.rs"]),
     dependency("rphonetic", &["storage/search/src/text/mod.rs"]),
     dependency("jieba_rs", &["storage/search/src/text/chinese.rs"]),
     dependency("geo", &["storage/search/src/shape.rs"]),

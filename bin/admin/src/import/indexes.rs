@@ -91,6 +91,12 @@ fn create_command(name: &[u8], info: &Value, phonetic_fields: &[Vec<u8>]) -> Opt
             [_, algorithm, _, rest @ ..] if kind == b"VECTOR" => {
                 // A final flag is not part of the pairs.
                 let (pairs, flag) = rest.split_at_checked(rest.len().saturating_sub(1) | 1)?;
+                let (algorithm, pairs) = match pairs {
+                    [pairs @ .., label, requested] if label == b"stands_in_for" => {
+                        (requested, pairs)
+                    }
+                    _ => (algorithm, pairs),
+                };
                 command.extend(counted(algorithm, [&[b"TYPE".to_vec()], pairs].concat()));
                 command.extend_from_slice(flag);
             }

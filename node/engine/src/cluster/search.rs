@@ -147,6 +147,9 @@ pub(crate) fn update_for(catalog: &Catalog, known: &Catalog, stored: &Settings) 
     if changed.iter().any(|entry| catalog.is_newer(*entry)) || stored.check_size(&update).is_err() {
         update.extend_settings();
     }
+    if changed.iter().any(|entry| catalog.is_recent(*entry)) {
+        update.require_search_languages();
+    }
     update
 }
 
@@ -180,6 +183,30 @@ mod tests {
         assert_eq!(
             encoded,
             include_str!("../../../../tests/data/golden/search-9/entry.txt")
+        );
+    }
+
+    #[test]
+    fn recent_languages_and_vamana_need_the_stable_log_entry_of_cluster_version_16() {
+        let mut encoded = String::new();
+        for (line, version) in [
+            ("FT.CREATE i LANGUAGE russian SCHEMA t TEXT", 7),
+            ("FT.CREATE i LANGUAGE hindi SCHEMA t TEXT", 16),
+            (
+                "FT.CREATE i SCHEMA v VECTOR SVS-VAMANA 6 TYPE INT8 DIM 1 DISTANCE_METRIC L2",
+                16,
+            ),
+        ] {
+            let (mut catalog, known) = (Catalog::default(), Catalog::default());
+            let command = Vec::from_iter(line.split(' ').map(Vec::from));
+            catalog.apply(&command, Source::Client).unwrap();
+            let change = Change::Settings(update_for(&catalog, &known, &Settings::default()));
+            assert_eq!(change.version().0, version);
+            encoded += &format!("{}\n", rmp_serde::to_vec(&change).unwrap().escape_ascii());
+        }
+        assert_eq!(
+            encoded,
+            include_str!("../../../../tests/data/golden/search-16/entry.txt")
         );
     }
 

@@ -50,7 +50,7 @@ impl<I: Id, T: Default> Dictionary<I, T> {
         self.entries.len()
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.end() as usize - self.free.len() as usize
     }
 

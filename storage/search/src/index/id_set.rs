@@ -130,6 +130,13 @@ impl Union {
     }
 
     fn merge(&mut self) {
+        // The documents of a single term are in order.
+        if self.merged.is_empty() && self.loose.is_sorted_by(|one, next| one < next) {
+            self.merged
+                .append(self.loose.drain(..).map(Id::number))
+                .expect("the numbers ascend");
+            return;
+        }
         let size = self
             .loose
             .iter()

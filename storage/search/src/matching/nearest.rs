@@ -9,7 +9,7 @@ use almandine_storage::vector::{Neighbour, WalkStep};
 use super::Reader;
 use crate::error::Result;
 use crate::id::{DocId, DocSet};
-use crate::index::Approximation;
+use crate::index::{Approximation, Contents};
 use crate::memory::Held;
 use crate::query::Target;
 
@@ -26,8 +26,8 @@ type Choice = (Neighbour, Box<[u8]>, DocId);
 const CHOICE_BYTES: usize = 96;
 /// The estimated memory of a graph search for each candidate that it keeps.
 const CANDIDATE_BYTES: usize = 64;
-/// The results of a graph search that one step ranks.
-const STEP_RESULTS: usize = 512;
+/// With a filter, Redis widens its search in batches, so applications expect good results even at its EF_RUNTIME of 10.
+const FILTERED_EFFORT_MIN: usize = 100;
 
 fn comparisons_per_step(target: &Target) -> usize {
     STEP_COMPONENTS / (target.settings.dimensions + OVERHEAD)
@@ -60,7 +60,7 @@ impl Reader<'_> {
             Some((
                 vectors.start_walk(&target.probe, count)?,
                 unlinked,
-                !field.present.is_subset(scope),
+                field.present.len() != scope.len(),
             ))
         })?;
         let comparisons = comparisons_per_step(target).max(FANOUT);
@@ -82,7 +82,7 @@ impl Reader<'_> {
                     // A vector may have changed its document since the walk accepted it.
                     result
                         .found
-                        .retain(|(id, _)| !has_changed || scope.contains(*id));
+                        .retain(|id| !has_changed || scope.contains(*id));
                     result.sharing &= scope;
                     let rest = unlinked | &result.sharing | (&*self.changed.borrow() & scope);
                     return Some((result, rest));
@@ -94,15 +94,29 @@ impl Reader<'_> {
         None
     }
 
-    async fn scan(&self, target: &Target, scope: &DocSet, take: &mut dyn FnMut(Vec<(DocId, f32)>)) {
-        let mut ids = scope.iter();
-        while ids.len() > 0 {
-            let batch = Vec::from_iter(ids.by_ref().take(comparisons_per_step(target)));
-            take(self.with(|it| {
-                it.fields[target.field]
-                    .vectors()
-                    .distances(&target.probe, &batch)
-            }));
+    /// Offers `sink` the documents that are within its limit.
+    async fn scan(
+        &self,
+        target: &Target,
+        mut ids: impl Iterator<Item = DocId>,
+        sink: &mut dyn Sink,
+    ) {
+        // Most comparisons are cheap once the first, short batch has set a limit.
+        let mut size = FANOUT;
+        let mut batch = Vec::new();
+        loop {
+            batch.clear();
+            batch.extend(ids.by_ref().take(size.min(comparisons_per_step(target))));
+            if batch.is_empty() {
+                return;
+            }
+            self.with(|contents| {
+                let vectors = contents.fields[target.field].vectors();
+                for (id, distance) in vectors.distances(&target.probe, &batch, sink.limit()) {
+                    sink.take(id, distance, contents);
+                }
+            });
+            size = size.saturating_mul(2);
             self.pause().await;
         }
     }
@@ -114,72 +128,106 @@ impl Reader<'_> {
         count: usize,
         scope: &DocSet,
     ) -> Result<DocSet> {
-        let mut best: Held<BTreeSet<Choice>> = Held::new(&self.space.host.pool);
-        best.charge(CHOICE_BYTES * count.min(scope.len() as usize))?;
-        let mut chosen = DocSet::default();
-        let mut take = |found: Vec<(DocId, f32)>| {
-            for (id, distance) in found {
-                // Keys decide between equal distances.
-                let rank = Neighbour::new(distance, 0);
-                if (best.len() < count || best.last().is_some_and(|it| rank <= it.0))
-                    && chosen.insert(id)
-                {
-                    best.insert((
-                        rank,
-                        self.with(|it| it.documents.entry(id).name.clone()),
-                        id,
-                    ));
-                }
-                if best.len() > count
-                    && let Some(farthest) = best.pop_last()
-                {
-                    chosen.remove(farthest.2);
-                }
-            }
+        let mut nearest = Nearest {
+            best: Held::new(&self.space.host.pool),
+            chosen: DocSet::default(),
+            count,
         };
+        nearest
+            .best
+            .charge(CHOICE_BYTES * count.min(scope.len() as usize))?;
+        let is_filtered = self.with(|it| {
+            let present = &it.fields[target.field].present;
+            present.len() > scope.len() && present.intersection_len(&it.visible) > scope.len()
+        });
+        let effort = target
+            .settings
+            .effort
+            .max(if is_filtered { FILTERED_EFFORT_MIN } else { 0 });
         // The vectors may belong to too few documents.
         let is_enough = |it: &Approximation| {
-            it.sharing
-                .union_len(&it.found.iter().map(|it| it.0).collect())
-                >= count as u64
+            it.sharing.union_len(&it.found.iter().copied().collect()) >= count as u64
         };
         match self
-            .approximate(target, count.max(target.settings.effort), scope)
+            .approximate(target, count.max(effort), scope)
             .await
             .filter(|it| is_enough(&it.0))
         {
             Some((approximation, rest)) => {
-                self.scan(target, &rest, &mut take).await;
-                for found in approximation.found.chunks(STEP_RESULTS) {
-                    take(found.to_vec());
-                    self.pause().await;
-                }
+                let ids = approximation.found.into_iter().chain(rest.iter());
+                self.scan(target, ids, &mut nearest).await;
             }
-            None => self.scan(target, scope, &mut take).await,
+            None => self.scan(target, scope.iter(), &mut nearest).await,
         }
-        Ok(chosen)
+        Ok(nearest.chosen)
     }
 
     pub(super) async fn within(&self, target: &Target, radius: f32, scope: &DocSet) -> DocSet {
-        let (mut scope, mut inside) = (
-            self.with(|it| scope & &it.fields[target.field].present),
-            DocSet::default(),
-        );
-        let mut take = |found: Vec<(DocId, f32)>| {
-            inside.extend(found.iter().filter(|it| it.1 <= radius).map(|it| it.0))
-        };
+        let mut scope = self.with(|it| scope & &it.fields[target.field].present);
         let mut count = target.settings.effort.max(FANOUT);
         while let Some((it, rest)) = self.approximate(target, count, &scope).await {
             // The farther half of a graph search is less reliable.
             if it.distances[count / 2] > radius * (1.0 + target.settings.epsilon as f32) {
-                take(it.found);
                 scope = rest;
+                scope.extend(it.found);
                 break;
             }
             count *= 4;
             self.pause().await;
         }
-        self.scan(target, &scope, &mut take).await;
-        inside
+        let mut ball = Ball {
+            radius,
+            inside: DocSet::default(),
+        };
+        self.scan(target, scope.iter(), &mut ball).await;
+        ball.inside
+    }
+}
+
+/// Receives the results of a scan.
+trait Sink {
+    /// Returns the greatest distance that is still of interest.
+    fn limit(&self) -> f32;
+    fn take(&mut self, id: DocId, distance: f32, contents: &Contents);
+}
+
+struct Nearest {
+    best: Held<BTreeSet<Choice>>,
+    chosen: DocSet,
+    count: usize,
+}
+
+impl Sink for Nearest {
+    fn limit(&self) -> f32 {
+        let farthest = self.best.last().filter(|_| self.best.len() == self.count);
+        farthest.map_or(f32::INFINITY, |it| it.0.distance())
+    }
+
+    fn take(&mut self, id: DocId, distance: f32, contents: &Contents) {
+        if distance <= self.limit() && self.chosen.insert(id) {
+            // Keys decide between equal distances.
+            let key = contents.documents.entry(id).name.clone();
+            self.best.insert((Neighbour::new(distance, 0), key, id));
+        }
+        if self.best.len() > self.count
+            && let Some(farthest) = self.best.pop_last()
+        {
+            self.chosen.remove(farthest.2);
+        }
+    }
+}
+
+struct Ball {
+    radius: f32,
+    inside: DocSet,
+}
+
+impl Sink for Ball {
+    fn limit(&self) -> f32 {
+        self.radius
+    }
+
+    fn take(&mut self, id: DocId, _: f32, _: &Contents) {
+        self.inside.insert(id);
     }
 }

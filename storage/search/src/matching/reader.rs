@@ -169,6 +169,7 @@ impl<'a> Reader<'a> {
     fn fetch(&self, batch: &[DocId], access: Access, reads: &mut Reads) -> usize {
         let (index, db) = (self.index.borrow(), self.space.db.borrow());
         let entries = batch.iter().map(|id| index.contents.documents.entry(*id));
+        entries.clone().for_each(prefetch::read_all);
         if access != Access::Values {
             entries
                 .inspect(|it| prefetch::read_start(&*it.name))

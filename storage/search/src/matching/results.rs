@@ -1,7 +1,7 @@
 //! Turns matches into rows. If only the first few are wanted, they are chosen before anything else is loaded.
 
 use std::cmp::Ordering;
-use std::collections::BTreeSet;
+use std::collections::BinaryHeap;
 use std::ops::ControlFlow;
 
 use serde::{Deserialize, Serialize};
@@ -17,10 +17,10 @@ use crate::plan::{Arrangement, Direction, KEY, Origin, Plan, SCORE, Step};
 use crate::value::{Row, Value};
 
 /// Further documents are chosen in case some stop matching before they are loaded.
-const SPARES: usize = 8;
+const SPARES: usize = 2;
 
 /// A document with its key.
-type Hit = (Rank, Box<[u8]>, DocId);
+type Hit = (Rank, Vec<u8>, DocId);
 
 pub(crate) struct Results<'a> {
     reader: &'a Reader<'a>,
@@ -48,7 +48,7 @@ pub(crate) struct Ranking {
 }
 
 fn size(hit: &Hit) -> usize {
-    size_of::<Hit>() + hit.0.0.size() + hit.1.len()
+    size_of::<Hit>() + hit.0.0.size() + hit.1.capacity()
 }
 
 impl<'a> Results<'a> {
@@ -138,8 +138,15 @@ impl<'a> Results<'a> {
         match (wanted.query.nearest, wanted.steps.first()) {
             (Some((target, count)), _) => {
                 let (target, mut missing) = (&wanted.query.targets[target], count);
+                let mut is_first = true;
                 while missing > 0 && !matches.is_empty() {
-                    reader.with(|it| matches &= &it.fields[target.field].present);
+                    reader.with(|it| {
+                        let present = &it.fields[target.field].present;
+                        let is_universal = present.len() == it.documents.len() as u64;
+                        if !(std::mem::take(&mut is_first) && is_universal) {
+                            matches &= present;
+                        }
+                    });
                     let nearest = reader.nearest(target, missing, &matches).await?;
                     missing -= self
                         .load(&mut nearest.iter(), missing, &mut pipeline)
@@ -260,15 +267,15 @@ impl<'a> Results<'a> {
         while missing > 0 {
             let capacity = (offset + missing).saturating_add(SPARES);
             let (mut hits, mut ids) = (self.first(&matches, order, capacity).await?, Vec::new());
-            while let Some(hit) = hits.pop_first() {
+            while let Some(hit) = hits.pop() {
                 hits.refund(size(&hit));
                 matches.remove(hit.2);
                 ids.push(hit.2);
-                self.reader.pause().await;
+                self.reader.space.pace.pause_after(4 * size(&hit)).await;
             }
             missing -= self
                 .load(
-                    &mut ids.iter().copied().skip(std::mem::take(&mut offset)),
+                    &mut ids.iter().rev().copied().skip(std::mem::take(&mut offset)),
                     missing,
                     pipeline,
                 )
@@ -285,7 +292,7 @@ impl<'a> Results<'a> {
         matches: &DocSet,
         order: Option<(usize, Direction)>,
         capacity: usize,
-    ) -> Result<Held<BTreeSet<Hit>>> {
+    ) -> Result<Held<BinaryHeap<Hit>>> {
         let (origin, direction) = order.map_or((&Origin::Computed, Direction::Ascending), |it| {
             (&self.plan.origins[it.0], it.1)
         });
@@ -294,24 +301,31 @@ impl<'a> Results<'a> {
         } else {
             Access::Records(self.scorer.passes())
         };
-        let mut hits: Held<BTreeSet<Hit>> = Held::new(&self.reader.space.host.pool);
+        let mut hits: Held<BinaryHeap<Hit>> = Held::new(&self.reader.space.host.pool);
+        // Growing a large heap would copy it in one step.
+        let most = capacity.min(matches.len() as usize);
+        self.reader.space.host.pool.check(most * size_of::<Hit>())?;
+        hits.reserve_exact(most);
         self.reader
             .visit(&mut matches.iter(), access, &mut |it| {
                 let rank = Rank(self.value(origin, it)?, direction);
                 let precedes = |last: &Hit| {
                     rank.cmp(&last.0).then_with(|| it.key.cmp(&last.1)) == Ordering::Less
                 };
-                if (hits.len() < capacity || hits.last().is_some_and(precedes))
+                if (hits.len() < capacity || hits.peek().is_some_and(precedes))
                     && self.scorer.still_matches(it)
                 {
+                    let mut key = Vec::new();
                     if hits.len() == capacity
-                        && let Some(last) = hits.pop_last()
+                        && let Some(last) = hits.pop()
                     {
                         hits.refund(size(&last));
+                        key = last.1;
                     }
-                    let hit = (rank, it.key.into(), it.id);
+                    it.key.clone_into(&mut key);
+                    let hit = (rank, key, it.id);
                     hits.charge(size(&hit))?;
-                    hits.insert(hit);
+                    hits.push(hit);
                 }
                 CONTINUE
             })

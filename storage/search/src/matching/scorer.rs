@@ -231,7 +231,12 @@ impl<'a> Scorer<'a> {
     pub(super) fn distance(&self, target: usize, document: &Candidate<'_>) -> Option<f32> {
         let target = &self.query.targets[target];
         let vectors = document.contents.fields[target.field].vectors();
-        Some(vectors.distances(&target.probe, &[document.id]).first()?.1)
+        Some(
+            vectors
+                .distances(&target.probe, &[document.id], f32::INFINITY)
+                .first()?
+                .1,
+        )
     }
 
     fn weight(&self, field: FieldId) -> f64 {

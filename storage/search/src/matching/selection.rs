@@ -80,6 +80,19 @@ impl<'a> Selection<'a> {
 
     /// Returns the matches among `keys`, or among all documents.
     pub(super) async fn matches(&mut self, keys: Option<&[Vec<u8>]>) -> Result<DocSet> {
+        let root = &self.scorer.query.root;
+        let is_plain = keys.is_none()
+            && self.measurements.is_none()
+            && self.scorer.definition.language_field.is_none();
+        // A copy of all documents would cost more than finding a rare word.
+        if let (Node::Leaf(leaf), true) = (root, is_plain) {
+            let found = self.expand(*leaf).await?;
+            let changed = self.reader.changed.borrow().clone();
+            let (found, changed) = self
+                .reader
+                .with(|it| (found & &it.visible, changed & &it.visible));
+            return self.revise(found, &changed).await;
+        }
         let scope = self.reader.with(|contents| match keys {
             Some(keys) => {
                 DocSet::from_iter(keys.iter().filter_map(|key| contents.documents.find(key)))
@@ -100,10 +113,17 @@ impl<'a> Selection<'a> {
         {
             return self.test_records(&scope).await;
         }
-        let root = &self.scorer.query.root;
         let selected = self.select(root, &scope).await?;
         let changed = &*self.reader.changed.borrow() & &scope;
-        Ok((selected - &changed) | self.verify(root, &changed).await?)
+        self.revise(selected, &changed).await
+    }
+
+    /// Tests the documents that have changed during the selection by their records.
+    async fn revise(&self, selected: DocSet, changed: &DocSet) -> Result<DocSet> {
+        if changed.is_empty() {
+            return Ok(selected);
+        }
+        Ok((selected - changed) | self.verify(&self.scorer.query.root, changed).await?)
     }
 
     /// Treats the documents like changed ones, for which the patterns decide instead of their expansions.

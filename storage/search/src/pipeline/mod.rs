@@ -17,9 +17,9 @@ use self::sorter::Sorter;
 use crate::error::Result;
 use crate::expression::{Allowance, Expression};
 use crate::memory::Pool;
-use crate::pace::Pace;
+use crate::pace::{Pace, WORK_UNTIMED};
 use crate::plan::{KEY, SCORE, Step};
-use crate::value::{Row, Value};
+use crate::value::{Row, Value, size_of_row};
 
 /// Which part of the steps a pipeline runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -177,7 +177,7 @@ impl<'a> Pipeline<'a> {
                 row[column] = Value::Missing;
             }
         }
-        self.out.push(&row)
+        self.out.push(row)
     }
 
     /// `total` counts the input before any limit.
@@ -185,8 +185,15 @@ impl<'a> Pipeline<'a> {
         self.out.total = total;
         for at in 0..self.stages.len() {
             while let Some(row) = self.stages[at].pop() {
+                // Only a further step can take long.
+                let is_output = matches!(self.stages[at + 1..], [Stage::Limit { .. }]);
+                let work = if is_output {
+                    4 * size_of_row(&row)
+                } else {
+                    WORK_UNTIMED
+                };
                 self.push_from(at + 1, row)?;
-                pace.pause().await;
+                pace.pause_after(work).await;
             }
             if let Stage::Count(count) = self.stages[at] {
                 self.out.total = count;

@@ -1,4 +1,4 @@
-//! A queue of encoded rows. It is compact, quick to free, and ready to be sent to another node.
+//! A queue of rows. All but the first few are encoded, so that they are compact, quick to free, and ready for another node.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -7,15 +7,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::memory::{Held, Pool};
-use crate::value::{Row, Value};
+use crate::value::{Row, size_of_row};
 
 /// A chunk ends with the row that takes it to this size.
 const CHUNK: usize = 256 << 10;
+/// Rows stay as they are up to this estimate of their memory. Most replies fit, and save the encoding.
+const PLAIN_BYTES_MAX: usize = 32 << 10;
 
 /// A message in pieces, so that no step copies all of it.
 pub type Chunks = Vec<Vec<u8>>;
 
 pub(crate) struct Rows {
+    /// The rows before those in `chunks`.
+    plain: Held<VecDeque<Row>>,
     chunks: Held<VecDeque<Vec<u8>>>,
     /// The bytes of the first chunk that have been read.
     read: usize,
@@ -35,6 +39,7 @@ pub(crate) fn decode<T: for<'a> Deserialize<'a>>(bytes: &mut &[u8]) -> Result<T>
 impl Rows {
     pub(crate) fn new(pool: &Rc<Pool>) -> Rows {
         Rows {
+            plain: Held::new(pool),
             chunks: Held::new(pool),
             read: 0,
             count: 0,
@@ -43,16 +48,23 @@ impl Rows {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.chunks.bytes()
+        self.plain.bytes() + self.chunks.bytes()
     }
 
-    pub(crate) fn push(&mut self, row: &[Value]) -> Result<()> {
+    pub(crate) fn push(&mut self, row: impl Into<Row>) -> Result<()> {
+        let row = row.into();
+        if self.chunks.is_empty() && self.plain.bytes() + size_of_row(&row) <= PLAIN_BYTES_MAX {
+            self.plain.charge(size_of_row(&row))?;
+            self.plain.push_back(row);
+            self.count += 1;
+            return Ok(());
+        }
         let mut chunk = self
             .chunks
             .pop_back_if(|it| it.len() < CHUNK)
             .unwrap_or_default();
         let before = chunk.len();
-        encode(row, &mut chunk);
+        encode(&row, &mut chunk);
         self.chunks.charge(chunk.len() - before)?;
         if chunk.len() >= CHUNK {
             chunk.shrink_to_fit();
@@ -63,6 +75,11 @@ impl Rows {
     }
 
     pub(crate) fn pop(&mut self) -> Result<Option<Row>> {
+        if let Some(row) = self.plain.pop_front() {
+            self.plain.refund(size_of_row(&row));
+            self.count -= 1;
+            return Ok(Some(row));
+        }
         let Some(chunk) = self.chunks.front() else {
             return Ok(None);
         };
@@ -79,6 +96,11 @@ impl Rows {
 
     /// The last chunk holds the counts.
     pub(crate) fn into_chunks(mut self) -> Chunks {
+        if !self.plain.is_empty() {
+            let mut first = Vec::new();
+            self.plain.iter().for_each(|row| encode(row, &mut first));
+            self.chunks.push_front(first);
+        }
         let mut counts = Vec::new();
         encode(&(self.count, self.total), &mut counts);
         self.chunks.drain(..).chain([counts]).collect()

@@ -126,7 +126,7 @@ impl<'a> Columns<'a> {
 
     /// Returns the column that a step computes with for a property.
     pub(super) fn resolve(&mut self, name: &[u8]) -> Result<usize> {
-        let shown = self.resolve_shown(name)?;
+        let shown = self.resolve_as(name, Rendering::First)?;
         Ok(self.first_value(shown)?.unwrap_or(shown))
     }
 
@@ -147,8 +147,13 @@ impl<'a> Columns<'a> {
         Ok(column)
     }
 
-    /// Returns the column that shows a property. A field that has not been loaded comes from the index if possible.
+    /// Returns the column that shows a property.
     pub(super) fn resolve_shown(&mut self, name: &[u8]) -> Result<usize> {
+        self.resolve_as(name, self.rendering)
+    }
+
+    /// A field that has not been loaded comes from the index if possible, and otherwise has this `rendering`.
+    fn resolve_as(&mut self, name: &[u8], rendering: Rendering) -> Result<usize> {
         let (name, fields) = (bare(name), &self.definition.fields);
         if let Some(column) = self.find(name) {
             return Ok(column);
@@ -163,7 +168,7 @@ impl<'a> Columns<'a> {
                     shown(name)
                 ));
             }
-            _ => Origin::Selected(self.definition.selector(name)?, Rendering::First),
+            _ => Origin::Selected(self.definition.selector(name)?, rendering),
         };
         let column = self.show(name, origin)?;
         if self

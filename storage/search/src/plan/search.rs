@@ -15,8 +15,6 @@ use crate::query::{self, Dialect, Node};
 use crate::schema::{Definition, Synonyms, Type};
 use crate::words::Words;
 
-const RESULTS_MAX: usize = 1_000_000;
-
 #[derive(Default)]
 struct Arguments<'a> {
     common: Common<'a>,
@@ -93,22 +91,23 @@ impl<'a> Arguments<'a> {
 }
 
 impl Plan {
-    /// `words` start with the query.
+    /// `words` start with the query. `results_max` bounds each number of LIMIT.
     pub(crate) fn search(
         mut words: Words<'_>,
         definition: &Definition,
         synonyms: Option<&Synonyms>,
+        results_max: usize,
     ) -> Result<Plan> {
         let text = words.value("the query")?;
         let it = Arguments::parse(words, definition, synonyms)?;
         let (offset, count) = it.limit.unwrap_or((0, PAGE));
         ensure!(
-            count <= RESULTS_MAX,
-            "LIMIT exceeds maximum of {RESULTS_MAX}"
+            it.limit.is_none() || count <= results_max,
+            "LIMIT exceeds maximum of {results_max}"
         );
         ensure!(
-            offset <= RESULTS_MAX,
-            "OFFSET exceeds maximum of {RESULTS_MAX}"
+            offset <= results_max,
+            "OFFSET exceeds maximum of {results_max}"
         );
         let (mut branch, mut columns) = it.common.branch(text, definition)?;
         branch.keys = it.keys.map(|keys| keys.0.to_vec());

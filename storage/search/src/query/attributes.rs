@@ -41,7 +41,9 @@ impl Target {
         let settings = &mut self.settings;
         match option {
             "AS" | "YIELD_DISTANCE_AS" => self.name = Some(words.value(option)?.to_vec()),
-            "EF_RUNTIME" => settings.effort = words.count(option)?,
+            "EF_RUNTIME" | "SEARCH_WINDOW_SIZE" => settings.effort = words.count(option)?,
+            // These tune the memory of SVS-VAMANA's search.
+            "USE_SEARCH_HISTORY" | "SEARCH_BUFFER_CAPACITY" => _ = words.value(option)?,
             "EPSILON" => settings.epsilon = words.amount(option)?,
             "BATCH_SIZE" => settings.effort = settings.effort.max(words.count(option)?),
             // Each shard returns all its candidates, so this hint is not needed.

@@ -1,6 +1,6 @@
 //! Parses the conditions of a query: words, tags, ranges, circles and vectors.
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use super::parse::{Parsed, Parser, combine};
 use super::{Dialect, Expander, Leaf, Node, Pattern, Target};
@@ -36,6 +36,16 @@ fn affixed(text: Vec<u8>, is_open: (bool, bool)) -> Pattern {
     }
 }
 
+/// Applies the signs before a parameter to its value, which may have a sign too.
+fn signed(signs: &[u8], value: &[u8]) -> Vec<u8> {
+    let is_negated = signs.iter().filter(|sign| **sign == b'-').count() % 2 == 1;
+    match value {
+        _ if !is_negated => value.to_vec(),
+        [b'-', digits @ ..] => digits.to_vec(),
+        [b'+', digits @ ..] | digits => [b"-", digits].concat(),
+    }
+}
+
 impl<'a> Parser<'a> {
     pub(super) fn clause(&mut self) -> Parsed {
         if self.take("(") {
@@ -50,7 +60,7 @@ impl<'a> Parser<'a> {
         let pattern = match self.skip_spaces() {
             [b'"' | b'\'', ..] => return self.quoted().and_then(|it| self.phrase(it)).map(Some),
             [b'w', b'\'', ..] if self.options.dialect != Dialect::One => {
-                Pattern::Glob(lowercase(self.glob()?).into_owned())
+                Pattern::Glob(self.language().fold(self.glob()?).into_owned())
             }
             [b'%', ..] => self.fuzzy()?,
             [b'*', rest @ ..] if text::span(rest, |it| is_letter(it) || it == b'$') == 0 => {
@@ -84,7 +94,8 @@ impl<'a> Parser<'a> {
 
     fn word(&mut self) -> Parsed {
         let (start, is_suffix) = (self.at, self.take_adjacent("*"));
-        let word = lowercase(&self.term()?).into_owned();
+        let spelled = lowercase(&self.term()?).into_owned();
+        let word = self.language().fold(&spelled).into_owned();
         // Documents have a decimal number as two words.
         if matches!(
             self.text[self.at - 1..],
@@ -98,13 +109,11 @@ impl<'a> Parser<'a> {
                 Ok(None)
             }
             Pattern::Exact(text) if self.language() == Language::Chinese && !text.is_ascii() => {
-                let words = self
-                    .split(&text)?
-                    .into_iter()
-                    .map(|word| self.expanded(word));
+                let words = self.split(&spelled)?.into_iter();
+                let words = words.map(|(word, place)| self.expanded(word, &spelled[place]));
                 Ok(combine(words.collect::<Result<_>>()?, Node::And))
             }
-            Pattern::Exact(word) => self.expanded(word).map(Some),
+            Pattern::Exact(word) => self.expanded(word, &spelled).map(Some),
             pattern => Ok(Some(Node::Leaf(self.text_leaf(pattern)))),
         }
     }
@@ -117,20 +126,26 @@ impl<'a> Parser<'a> {
         !self.options.keeps_stop_words && self.definition.stop_words.contains(word)
     }
 
-    /// Splits a text like that of a document.
-    fn split(&mut self, text: &[u8]) -> Result<Vec<Vec<u8>>> {
+    /// Splits a text like that of a document, into words and their places.
+    fn split(&mut self, text: &[u8]) -> Result<Vec<(Vec<u8>, Range<usize>)>> {
         let mut words = Vec::new();
-        text::for_each_word(text, self.language(), |word, _| {
-            words.extend((!self.is_stop_word(word)).then(|| word.to_vec()))
+        text::for_each_word(text, self.language(), |word, place| {
+            words.extend((!self.is_stop_word(word)).then(|| (word.to_vec(), place)))
         });
         words.iter().try_for_each(|_| self.count_clause())?;
         Ok(words)
     }
 
-    /// Returns a leaf for a word, its other forms, its synonyms and the words that sound alike.
-    fn expanded(&mut self, word: Vec<u8>) -> Result<Node> {
+    /// Returns a leaf for a word, its other forms, its synonyms and the words that sound alike. `spelled` is the word
+    /// before Chinese was simplified, because synonyms apply as they are written.
+    fn expanded(&mut self, word: Vec<u8>, spelled: &[u8]) -> Result<Node> {
         let options = self.options;
         let mut related = Vec::new();
+        if self.definition.language_field.is_some() && !word.is_ascii() {
+            // A document may be Chinese although the query is not.
+            let simplified = Language::Chinese.fold(&word).into_owned();
+            related.extend((simplified != word).then_some(Pattern::Exact(simplified)));
+        }
         if options.expands(Expander::Sounds)
             && self
                 .fields
@@ -142,9 +157,9 @@ impl<'a> Parser<'a> {
         if let Some(synonyms) = options.synonyms
             && options.expands(Expander::Synonyms)
         {
-            for synonym in synonyms.of(&word) {
+            for synonym in synonyms.of(spelled) {
                 self.charge(synonym.len() + 1)?;
-                related.push(Pattern::Exact(synonym.clone()));
+                related.push(Pattern::Exact(self.language().fold(synonym).into_owned()));
             }
         }
         let leaf = self.text_leaf(if options.expands(Expander::Stems) {
@@ -171,13 +186,15 @@ impl<'a> Parser<'a> {
     fn phrase(&mut self, text: &[u8]) -> Result<Node> {
         let mut words = self.split(text)?;
         if text.is_empty() {
-            self.require_empty_values(&self.fields)?;
-            words.push(Vec::new());
+            if self.has_named_fields {
+                self.require_empty_values(&self.fields)?;
+            }
+            words.push(Default::default());
         }
         let leaves = Vec::from_iter(
             words
                 .into_iter()
-                .map(|word| self.text_leaf(Pattern::Exact(word))),
+                .map(|(word, _)| self.text_leaf(Pattern::Exact(word))),
         );
         Ok(match leaves[..] {
             [] => Node::Nothing,
@@ -218,7 +235,9 @@ impl<'a> Parser<'a> {
         );
         (0..edits).try_for_each(|_| self.require("%"))?;
         Ok(Pattern::Fuzzy(
-            String::from_utf8_lossy(&lowercase(&word)).chars().collect(),
+            String::from_utf8_lossy(&self.language().fold(&word))
+                .chars()
+                .collect(),
             edits,
         ))
     }
@@ -282,8 +301,9 @@ impl<'a> Parser<'a> {
                     .collect::<Result<_>>()?;
                 fields.retain(|field| self.options.searches(&self.definition.fields[*field].name));
                 let outer = std::mem::replace(&mut self.fields, fields);
+                let had_named_fields = std::mem::replace(&mut self.has_named_fields, true);
                 let node = self.field_operand()?;
-                self.fields = outer;
+                (self.fields, self.has_named_fields) = (outer, had_named_fields);
                 ensure!(!matches!(node, Some(Node::All)), "{}", self.error());
                 Ok(node)
             }
@@ -321,11 +341,7 @@ impl<'a> Parser<'a> {
         let text = match self.text[self.at..] {
             [b'w', b'\'', ..] if !is_suffix => return Ok(Pattern::Glob(fold(self.glob()?))),
             [b'"' | b'\'', ..] => unescape_punctuation(self.quoted()?),
-            [b'$', ..] if self.options.dialect != Dialect::One => self.term()?,
-            _ => match self.run(|it| !b"|{}*".contains(&it)) {
-                [] => return Err(self.error()),
-                text => unescape_punctuation(text),
-            },
+            _ => self.unquoted_tag()?,
         };
         let is_prefix = self.take_adjacent("*");
         if text.is_empty() {
@@ -339,6 +355,35 @@ impl<'a> Parser<'a> {
             }),
             (is_suffix, is_prefix),
         ))
+    }
+
+    /// Reads a tag's text. A parameter is a separate word in it, and one space separates it from its neighbours.
+    fn unquoted_tag(&mut self) -> Result<Vec<u8>> {
+        let is_text = |byte: u8| !b"|{}*".contains(&byte);
+        let (start, rest) = (self.at, &self.text[self.at..]);
+        let text = &rest[..text::span(rest, is_text)];
+        ensure!(!text.is_empty(), "{}", self.error());
+        let has_parameter =
+            self.options.dialect != Dialect::One && (text[0] == b'$' || self.names_parameter(text));
+        if !has_parameter {
+            self.at += text.len();
+            return Ok(unescape_punctuation(text));
+        }
+        let mut words = Vec::new();
+        while self.at < start + text.len() {
+            words.push(match self.text[self.at] {
+                b'$' => self.term()?,
+                _ => unescape_punctuation(self.run(|it| is_text(it) && !it.is_ascii_whitespace())),
+            });
+            self.skip_spaces();
+        }
+        Ok(words.join(&b' '))
+    }
+
+    /// Whether a word of `text` is a parameter that the command passes. Any other `$`, as in `under $5`, is text.
+    fn names_parameter(&self, text: &[u8]) -> bool {
+        text.split(u8::is_ascii_whitespace)
+            .any(|word| word.starts_with(b"$") && self.options.substitute(word).is_ok())
     }
 
     /// Reads the words between brackets, with their parameters substituted.
@@ -361,11 +406,11 @@ impl<'a> Parser<'a> {
             self.at -= word.len() - arrow;
             word = &word[..arrow];
         }
-        match word {
-            [] => Err(self.error()),
-            word @ [b'$', ..] => Ok(self.substitute(word)?.to_vec()),
-            [b'-', word @ ..] => Ok([b"-", self.substitute(word)?].concat()),
-            word => Ok(unescape(word).into_owned()),
+        let signs = word.iter().take_while(|it| b"+-".contains(it)).count();
+        match word.split_at(signs) {
+            ([], []) => Err(self.error()),
+            (signs, name @ [b'$', ..]) => Ok(signed(signs, self.substitute(name)?)),
+            _ => Ok(unescape(word).into_owned()),
         }
     }
 

@@ -28,6 +28,8 @@ pub(super) struct Parser<'a> {
     pub(super) query: Query,
     /// The TEXT fields in which words are searched.
     pub(super) fields: Vec<FieldId>,
+    /// Whether `@field:` has chosen them.
+    pub(super) has_named_fields: bool,
     bytes: usize,
     clauses: usize,
     depth: usize,
@@ -49,6 +51,7 @@ impl Query {
             options,
             query: Query::default(),
             fields: fields.collect(),
+            has_named_fields: false,
             bytes: 0,
             clauses: 0,
             depth: 0,

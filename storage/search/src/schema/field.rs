@@ -32,6 +32,7 @@ pub(crate) const ELEMENTS: [(&str, Element); 6] = [
     ("INT8", Element::I8),
     ("UINT8", Element::U8),
 ];
+pub(crate) const VAMANA: &str = "SVS-VAMANA";
 const HNSW: GraphShape = GraphShape {
     links: 16,
     effort: 200,
@@ -81,6 +82,8 @@ pub(crate) struct VectorType {
     pub(crate) metric: Metric,
     /// `None` for FLAT.
     pub(crate) graph: Option<GraphShape>,
+    /// Whether the definition asks for SVS-VAMANA, for which HNSW stands in.
+    pub(crate) is_vamana: bool,
     /// EF_RUNTIME.
     pub(crate) effort: usize,
     /// The share by which a graph search looks beyond a radius.
@@ -207,9 +210,10 @@ impl Type {
 
 impl VectorType {
     fn parse(words: &mut Words<'_>) -> Result<VectorType> {
+        let is_vamana = words.is(0, VAMANA);
         let mut graph = words.choice(
             "vector similarity algorithm",
-            &[("FLAT", None), ("HNSW", Some(HNSW))],
+            &[("FLAT", None), ("HNSW", Some(HNSW)), (VAMANA, Some(HNSW))],
         )?;
         let (mut element, mut dimensions, mut metric) = (None, None, None);
         let (mut effort, mut epsilon) = (EF_RUNTIME, 0.01);
@@ -232,6 +236,19 @@ impl VectorType {
                 ("EF_CONSTRUCTION", Some(graph)) => graph.effort = within(1, 4096)?,
                 ("EF_RUNTIME", Some(_)) => effort = within(1, 1 << 20)?,
                 ("EPSILON", Some(_)) => epsilon = words.amount(&option)?,
+                // A node has twice M links on the lowest level.
+                ("GRAPH_MAX_DEGREE", Some(graph)) if is_vamana => {
+                    graph.links = (within(1, 1024)? / 2).max(2)
+                }
+                ("CONSTRUCTION_WINDOW_SIZE", Some(graph)) if is_vamana => {
+                    graph.effort = within(1, 4096)?
+                }
+                ("SEARCH_WINDOW_SIZE", _) if is_vamana => effort = within(1, 1 << 20)?,
+                ("COMPRESSION" | "TRAINING_THRESHOLD" | "REDUCE" | "REDUCED_DIM", _)
+                    if is_vamana =>
+                {
+                    _ = words.value(&option)?
+                }
                 _ => return Err(unsupported(option)),
             }
         }
@@ -245,6 +262,7 @@ impl VectorType {
             dimensions,
             metric,
             graph,
+            is_vamana,
             effort,
             epsilon,
         })

@@ -10,7 +10,7 @@ use almandine_storage::Kind;
 
 pub use self::catalog::{Catalog, Entry, Source};
 pub(crate) use self::document::{Document, Rendering, Selector};
-pub(crate) use self::field::{ELEMENTS, FLAGS, Field, Flag, METRICS, Type, VectorType};
+pub(crate) use self::field::{ELEMENTS, FLAGS, Field, Flag, METRICS, Type, VAMANA, VectorType};
 pub(crate) use self::input::{Input, Inputs};
 pub(crate) use self::vocabulary::{Synonyms, WordList};
 use crate::error::{Result, ensure, error, shown, unsupported};
@@ -117,7 +117,7 @@ impl Definition {
             "STOPWORDS" => {
                 let list = words.list(&option)?.0.iter();
                 self.stop_words =
-                    StopWords::Custom(list.map(|word| lowercase(word).into_owned()).collect());
+                    StopWords::custom(list.map(|word| lowercase(word).into_owned()).collect());
             }
             "MAXTEXTFIELDS" | "NOOFFSETS" | "NOHL" | "NOFIELDS" | "NOFREQS" => {
                 self.hints.push(option)
@@ -199,6 +199,12 @@ impl Definition {
                 .filter
                 .as_ref()
                 .is_some_and(|filter| filter.expression.uses_calendar())
+    }
+
+    /// Whether releases before cluster version 16 refuse the definition.
+    pub fn has_recent_options(&self) -> bool {
+        let is_vamana = |field: &Field| matches!(field.kind, Type::Vector(it) if it.is_vamana);
+        self.language.is_recent() || self.fields.iter().any(is_vamana)
     }
 
     /// Whether a reply with all fields of a hash leaves this one out.

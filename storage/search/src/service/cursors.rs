@@ -53,6 +53,7 @@ impl Cursor {
                 operation: job.operation,
                 words: job.words.clone(),
                 timeout: job.timeout,
+                results_max: usize::MAX,
                 shards: job.shards.clone(),
             },
             _request_memory: memory,

@@ -183,7 +183,7 @@ impl Job {
             for (key, _) in batch {
                 if let Some(row) = by_key.remove(&key) {
                     by_key.refund(size_of_row(&row));
-                    page.push(&row)?;
+                    page.push(row)?;
                 }
                 self.space.pace.pause().await;
             }

@@ -6,7 +6,7 @@ use super::cursors::CURSORS_MAX;
 use super::item::Item::{self, Bulk, Count, List, Map, Real, Word};
 use super::item::word;
 use crate::index::{Index, Values};
-use crate::schema::{Definition, ELEMENTS, FLAGS, Field, KINDS, METRICS, Type};
+use crate::schema::{Definition, ELEMENTS, FLAGS, Field, KINDS, METRICS, Type, VAMANA};
 use crate::shape::SYSTEMS;
 use crate::text::{LANGUAGES, Language, StopWords};
 use crate::value::{Row, Value};
@@ -148,7 +148,7 @@ pub(super) fn write(
         ("gc_stats", Map(collector)),
         ("cursor_stats", Map(cursors)),
     ]);
-    if let StopWords::Custom(words) = &definition.stop_words {
+    if let StopWords::Custom { words, .. } = &definition.stop_words {
         let words = words.iter().map(|word| Bulk(word));
         pairs.push(("stopwords_list", List(words.collect())));
     }
@@ -237,6 +237,7 @@ fn attribute(field: &Field, version: Version) -> Item<'_> {
                     ("ef_construction", Count(it.effort)),
                 ]
             }));
+            pairs.extend(it.is_vamana.then(|| ("stands_in_for", word(VAMANA))));
         }
     }
     let flags = FLAGS

@@ -42,6 +42,8 @@ pub struct Request {
     pub words: Vec<Vec<u8>>,
     /// Applies unless the arguments set one. Zero means none.
     pub timeout: Duration,
+    /// The limit on each number of FT.SEARCH's LIMIT.
+    pub results_max: usize,
     /// `None` outside a cluster.
     pub shards: Option<Rc<dyn Shards>>,
 }
@@ -118,6 +120,7 @@ impl Indexes {
             operation,
             mut words,
             timeout,
+            results_max,
             shards,
         }: Request,
     ) -> Result<Job> {
@@ -138,7 +141,7 @@ impl Indexes {
         };
         let plan = match subject {
             Operation::Search | Operation::Explain | Operation::ExplainLines => {
-                Some(Plan::search(rest, &definition, synonyms)?)
+                Some(Plan::search(rest, &definition, synonyms, results_max)?)
             }
             Operation::Aggregate => Some(Plan::aggregate(rest, &definition, synonyms)?),
             Operation::Hybrid => Some(Plan::hybrid(rest, &definition, synonyms)?),

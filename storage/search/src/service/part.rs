@@ -106,6 +106,8 @@ impl Indexes {
             operation,
             words,
             timeout: Duration::ZERO,
+            // The node that asks has applied its limit.
+            results_max: usize::MAX,
             shards: None,
         })?;
         if job.definition.words.get(..definition.0).map(digest) != Some(definition.1) {
@@ -128,7 +130,7 @@ impl Job {
         // FT.INFO also works while a value is unreadable.
         if let Part::Figures = part {
             Reader::catch_up(&self.space, &self.index, self.needed_fields()).await;
-            rows.push(&info::figures(
+            rows.push(info::figures(
                 &self.index.borrow(),
                 self.space.db.borrow().len(),
             ))?;
@@ -150,14 +152,14 @@ impl Job {
             }
             Part::BestScore(branch, ranking) => {
                 let (results, matches) = self.select(reader, branch, ranking).await?;
-                rows.push(&[Value::Number(results.best_score(&matches).await?)])?;
+                rows.push([Value::Number(results.best_score(&matches).await?)])?;
             }
             Part::Documents(scores) => return Box::pin(self.load_documents(reader, scores)).await,
             Part::Statistics(branch) => {
                 let numbers = Vec::from(self.selection(reader, branch)?.survey().await?);
-                rows.push(&Vec::from_iter(numbers.into_iter().map(Value::Number)))?;
+                rows.push(Vec::from_iter(numbers.into_iter().map(Value::Number)))?;
             }
-            Part::Profile { is_resp3 } => rows.push(&[Value::Text(
+            Part::Profile { is_resp3 } => rows.push([Value::Text(
                 Box::pin(self.profile_shard(reader, role, is_resp3)).await?,
             )])?,
             Part::Spelling => {
@@ -252,7 +254,7 @@ impl Job {
                     .value
                     .intersects(&contents.visible.0)
                 {
-                    true => rows.push(&[terms.text(term).into()]),
+                    true => rows.push([terms.text(term).into()]),
                     false => Ok(()),
                 },
             )

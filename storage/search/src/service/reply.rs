@@ -9,7 +9,7 @@ use crate::matching::Workspace;
 use crate::memory::Held;
 use crate::pipeline::Rows;
 use crate::plan::{Format, KEY, Layout, SCORE};
-use crate::value::Value;
+use crate::value::{Value, size_of_row};
 
 /// Estimates of the bytes that RESP adds to a row and to a property.
 const ROW_FRAMING: usize = 64;
@@ -68,7 +68,7 @@ impl Page<'_> {
             self.row(&row, reply);
             let excess = reply.position().saturating_sub(charge.bytes());
             charge.charge(excess)?;
-            space.pace.pause().await;
+            space.pace.pause_after(names + 4 * size_of_row(&row)).await;
         }
         match (self.layout.format, self.version) {
             (Format::Hybrid, _) => {

@@ -158,7 +158,7 @@ impl Spelling {
                 counts = count_documents(reader, &word.fields, &word.similar).await?;
             }
             for (term, count) in counts {
-                rows.push(&[
+                rows.push([
                     Value::Number(at as f64),
                     Value::Text(term),
                     Value::Number(count as f64),

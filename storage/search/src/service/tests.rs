@@ -66,6 +66,7 @@ impl Node {
             operation: Operation::Search,
             words,
             timeout: Duration::ZERO,
+            results_max: 1_000_000,
             shards: None,
         };
         let mut task = self
@@ -197,6 +198,7 @@ fn the_messages_of_cluster_version_7_keep_their_meaning() {
         operation: Operation::Aggregate,
         words: words(line),
         timeout: Duration::ZERO,
+        results_max: 1_000_000,
         shards: None,
     };
     let question = super::part::Question::encode(

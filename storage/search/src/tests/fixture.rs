@@ -166,6 +166,7 @@ impl Deployment {
                 operation,
                 words,
                 timeout: Duration::ZERO,
+                results_max: 1_000_000,
                 shards,
             },
             Version::Resp2,

@@ -1,11 +1,25 @@
 //! Splits Chinese text, which has no spaces between its words.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::LazyLock;
 
 use jieba_rs::Jieba;
 
 static DICTIONARY: LazyLock<Jieba> = LazyLock::new(Jieba::new);
+
+/// Traditional characters, and their usual simplified forms. The rare pairs of unequal length are left out.
+static SIMPLIFIED: LazyLock<BTreeMap<char, char>> = LazyLock::new(|| {
+    let pair = |line: &str| {
+        let (traditional, simplified) = line.split_once('\t')?;
+        traditional.chars().next().zip(simplified.chars().next())
+    };
+    let lines = opencc_characters::TRADITIONAL_TO_SIMPLIFIED.lines();
+    let pairs = lines.filter(|line| !line.starts_with('#')).filter_map(pair);
+    pairs
+        .filter(|(from, to)| from.len_utf8() == to.len_utf8())
+        .collect()
+});
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Class {
@@ -30,6 +44,13 @@ impl Class {
 /// Loads the dictionary, unless that has been done.
 pub(crate) fn prepare() {
     LazyLock::force(&DICTIONARY);
+    LazyLock::force(&SIMPLIFIED);
+}
+
+/// Converts each character by itself, because a query lacks the context. Byte offsets stay the same.
+pub(super) fn simplified(text: &str) -> String {
+    let convert = |character| SIMPLIFIED.get(&character).copied().unwrap_or(character);
+    text.chars().map(convert).collect()
 }
 
 /// Whether a text starts with a Chinese comma or full stop.

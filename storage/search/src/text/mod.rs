@@ -5,6 +5,7 @@ pub(crate) mod chinese;
 mod tests;
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use rphonetic::{DoubleMetaphone, Encoder};
@@ -12,13 +13,32 @@ use rust_stemmers::{Algorithm, Stemmer};
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Language {
+    /// Stemmed by the rules of Snowball's early releases, as in Redis.
     Snowball(Algorithm),
+    /// `rust_stemmers` lacks the language, panics on it (Greek), or differs from Redis (the Russian ё).
+    Snowball3(frostem::Algorithm),
     /// Split with a dictionary, and not stemmed.
     Chinese,
 }
 
 impl Language {
     pub(crate) const ENGLISH: Language = Language::Snowball(Algorithm::English);
+
+    /// Whether releases before cluster version 16 refuse it.
+    pub(crate) fn is_recent(self) -> bool {
+        matches!(self, Language::Snowball3(algorithm) if algorithm != frostem::Algorithm::Russian)
+    }
+
+    /// Puts a word into the form in which the index has it: in lower case, and Chinese in simplified characters.
+    pub(crate) fn fold(self, word: &[u8]) -> Cow<'_, [u8]> {
+        let word = lowercase(word);
+        match self {
+            Language::Chinese if let Ok(text) = str::from_utf8(&word) => {
+                chinese::simplified(text).into_bytes().into()
+            }
+            _ => word,
+        }
+    }
 
     /// Returns the position in [`LANGUAGES`].
     pub(crate) fn number(self) -> u8 {
@@ -29,9 +49,14 @@ impl Language {
     }
 }
 
-/// Greek is left out, because the crate's stemmer for it panics on some words.
-pub(crate) const LANGUAGES: [(&str, Language); 18] = [
+pub(crate) const LANGUAGES: [(&str, Language); 29] = [
     ("arabic", Language::Snowball(Algorithm::Arabic)),
+    (
+        "armenian",
+        Language::Snowball3(frostem::Algorithm::Armenian),
+    ),
+    ("basque", Language::Snowball3(frostem::Algorithm::Basque)),
+    ("catalan", Language::Snowball3(frostem::Algorithm::Catalan)),
     ("chinese", Language::Chinese),
     ("danish", Language::Snowball(Algorithm::Danish)),
     ("dutch", Language::Snowball(Algorithm::Dutch)),
@@ -39,16 +64,30 @@ pub(crate) const LANGUAGES: [(&str, Language); 18] = [
     ("finnish", Language::Snowball(Algorithm::Finnish)),
     ("french", Language::Snowball(Algorithm::French)),
     ("german", Language::Snowball(Algorithm::German)),
+    ("greek", Language::Snowball3(frostem::Algorithm::Greek)),
+    ("hindi", Language::Snowball3(frostem::Algorithm::Hindi)),
     ("hungarian", Language::Snowball(Algorithm::Hungarian)),
+    (
+        "indonesian",
+        Language::Snowball3(frostem::Algorithm::Indonesian),
+    ),
+    ("irish", Language::Snowball3(frostem::Algorithm::Irish)),
     ("italian", Language::Snowball(Algorithm::Italian)),
+    (
+        "lithuanian",
+        Language::Snowball3(frostem::Algorithm::Lithuanian),
+    ),
+    ("nepali", Language::Snowball3(frostem::Algorithm::Nepali)),
     ("norwegian", Language::Snowball(Algorithm::Norwegian)),
     ("portuguese", Language::Snowball(Algorithm::Portuguese)),
     ("romanian", Language::Snowball(Algorithm::Romanian)),
-    ("russian", Language::Snowball(Algorithm::Russian)),
+    ("russian", Language::Snowball3(frostem::Algorithm::Russian)),
+    ("serbian", Language::Snowball3(frostem::Algorithm::Serbian)),
     ("spanish", Language::Snowball(Algorithm::Spanish)),
     ("swedish", Language::Snowball(Algorithm::Swedish)),
     ("tamil", Language::Snowball(Algorithm::Tamil)),
     ("turkish", Language::Snowball(Algorithm::Turkish)),
+    ("yiddish", Language::Snowball3(frostem::Algorithm::Yiddish)),
 ];
 
 /// Sorted.
@@ -69,16 +108,31 @@ const REDUCED_MAX: usize = 64;
 #[derive(Debug)]
 pub(crate) enum StopWords {
     Default,
-    Custom(std::collections::BTreeSet<Vec<u8>>),
+    Custom {
+        words: BTreeSet<Vec<u8>>,
+        /// The traditional Chinese words as they appear after [`Language::fold`].
+        simplified: BTreeSet<Vec<u8>>,
+    },
 }
 
 impl StopWords {
+    pub(crate) fn custom(words: BTreeSet<Vec<u8>>) -> StopWords {
+        let foreign = words.iter().filter(|word| !word.is_ascii());
+        let folded = foreign.map(|word| Language::Chinese.fold(word).into_owned());
+        StopWords::Custom {
+            simplified: folded.filter(|word| !words.contains(word)).collect(),
+            words,
+        }
+    }
+
     pub(crate) fn contains(&self, word: &[u8]) -> bool {
         match self {
             StopWords::Default => STOP_WORDS
                 .binary_search_by(|it| it.as_bytes().cmp(word))
                 .is_ok(),
-            StopWords::Custom(words) => words.contains(word),
+            StopWords::Custom { words, simplified } => {
+                words.contains(word) || simplified.contains(word)
+            }
         }
     }
 }
@@ -150,16 +204,22 @@ pub(crate) fn for_each_word(
     language: Language,
     mut visit: impl FnMut(&[u8], Range<usize>),
 ) {
-    let mut emit = |place: Range<usize>| visit(&lowercase(&unescape(&text[place.clone()])), place);
+    let mut emit = |word: &[u8], place| visit(&lowercase(&unescape(word)), place);
     let mut start = 0;
     while start < text.len() {
         let end = start + span(&text[start..], is_letter);
         if language == Language::Chinese
             && let Ok(run) = str::from_utf8(&text[start..end])
         {
-            chinese::split(run, &mut |word| emit(start + word.start..start + word.end));
+            let run = chinese::simplified(run);
+            chinese::split(&run, &mut |word| {
+                emit(
+                    run[word.clone()].as_bytes(),
+                    start + word.start..start + word.end,
+                )
+            });
         } else if end > start {
-            emit(start..end);
+            emit(&text[start..end], start..end);
         }
         start = end + 1;
     }
@@ -167,15 +227,15 @@ pub(crate) fn for_each_word(
 
 /// Returns the stem of a word in a query.
 pub(crate) fn stem(word: &[u8], language: Language) -> Vec<u8> {
-    match (str::from_utf8(word), language) {
-        (Ok(text), Language::Snowball(algorithm)) if word.len() <= REDUCED_MAX => {
-            Stemmer::create(algorithm)
-                .stem(text)
-                .into_owned()
-                .into_bytes()
+    let stem = match (str::from_utf8(word), language) {
+        _ if word.len() > REDUCED_MAX => None,
+        (Ok(text), Language::Snowball(algorithm)) => Some(Stemmer::create(algorithm).stem(text)),
+        (Ok(text), Language::Snowball3(algorithm)) => {
+            Some(frostem::Stemmer::new(algorithm).stem(text))
         }
-        _ => word.to_vec(),
-    }
+        _ => None,
+    };
+    stem.map_or_else(|| word.to_vec(), |stem| stem.into_owned().into_bytes())
 }
 
 /// Returns the stem of a word in a document, if that differs from the word.

@@ -39,7 +39,9 @@ fn only_queries_stem_short_words() {
 #[test]
 fn any_text_yields_ordered_words_that_can_be_reduced() {
     let mut rng = seeded();
-    let letters = Vec::from_iter("abcdefghijklmnopqrstuvwxyzcghsw \\-1ßİ北京。яكந".chars());
+    let letters = Vec::from_iter(
+        "abcdefghijklmnopqrstuvwxyzcghsw \\-1ßİ北京。圖яёكநαςεωταнијаाीेיםעնե".chars(),
+    );
     for _ in 0..20_000 {
         let mut text =
             String::from_iter((0..rng.below(12)).map(|_| letters[rng.below(letters.len())]))

@@ -4,7 +4,6 @@
 mod tests;
 
 use super::graph::{Graph, LEVEL_MAX, Node};
-use super::rows::Rows;
 use super::search::Neighbour;
 use super::vectors::Vectors;
 use super::walk::Removals;
@@ -45,7 +44,7 @@ pub struct VectorIndex {
 
 impl Probe {
     pub fn new(vector: &[f32], metric: Metric) -> Probe {
-        let mut vectors = Vectors::Floats(Rows::new(vector.len()), metric);
+        let mut vectors = Vectors::sketched(vector.len(), metric);
         vectors.push(vector);
         Probe(vectors)
     }
@@ -58,7 +57,7 @@ pub(super) fn pairs(found: Vec<Neighbour>) -> impl Iterator<Item = (u32, f32)> {
 impl VectorIndex {
     pub fn new(dimensions: usize, metric: Metric, graph: Option<GraphShape>) -> VectorIndex {
         VectorIndex {
-            vectors: Vectors::Floats(Rows::new(dimensions), metric),
+            vectors: Vectors::sketched(dimensions, metric),
             graph: graph.map(|it| (Graph::bridged(it.links), it.effort.max(it.links))),
             removals: Removals::default(),
         }
@@ -103,25 +102,23 @@ impl VectorIndex {
             gap = graph.len();
             self.removals.record(position, gap);
         }
-        if let Vectors::Floats(rows, _) = &mut self.vectors {
-            let moved = rows.swap_remove(gap);
-            if gap != position {
-                rows.get_mut(position).copy_from_slice(&moved);
-            }
-        }
+        self.vectors.swap(position, gap);
+        self.vectors.swap_remove(gap);
         [(gap, position), (self.vectors.len(), gap)]
             .into_iter()
             .filter(|(from, to)| from != to)
     }
 
+    /// Returns each position with its distance. That is exact unless it exceeds `limit`, which may be infinite.
     pub fn distances(
         &self,
         probe: &Probe,
         positions: &[u32],
+        limit: f32,
     ) -> impl Iterator<Item = (u32, f32)> + use<> {
         let mut found = Vec::with_capacity(positions.len());
         self.vectors
-            .distances(probe.0.get(0), positions, &mut found);
+            .distances_up_to(limit, probe.0.get(0), positions, &mut found);
         pairs(found)
     }
 
@@ -161,10 +158,7 @@ impl VectorIndex {
     /// Exchanges an unlinked vector with the first unlinked one, and links it to the given neighbours, which are in
     /// ascending order on each level. Returns its new position, or `None` without a change if the links are invalid.
     pub fn link_to(&mut self, position: u32, base: Vec<u32>, upper: Vec<Vec<u32>>) -> Option<u32> {
-        let (Some((graph, _)), Vectors::Floats(rows, _)) = (&mut self.graph, &mut self.vectors)
-        else {
-            return None;
-        };
+        let (graph, _) = self.graph.as_mut()?;
         let node = Node::with_links(base, upper);
         let next = graph.len();
         let is_valid = |level| {
@@ -174,7 +168,7 @@ impl VectorIndex {
                 && node.links(level).iter().all(exists)
         };
         if node.level() > LEVEL_MAX
-            || !(next..rows.len()).contains(&position)
+            || !(next..self.vectors.len()).contains(&position)
             || !(0..=node.level()).all(is_valid)
         {
             return None;
@@ -183,7 +177,7 @@ impl VectorIndex {
         for link in node.links(0) {
             prefetch(std::ptr::from_ref(graph.node(*link)).cast::<u8>());
         }
-        rows.swap(position, next);
+        self.vectors.swap(position, next);
         for link in node.links(0) {
             prefetch(graph.node(*link).links(0).as_ptr_range().end.cast::<u8>());
         }
@@ -198,7 +192,7 @@ impl VectorIndex {
 
     /// Prefetches a vector that [`VectorIndex::link_to`] will move.
     pub fn prefetch(&self, position: u32) {
-        if let Vectors::Floats(rows, _) = &self.vectors {
+        if let Vectors::Floats(rows, ..) = &self.vectors {
             crate::prefetch::read_all(rows.get(position));
         }
     }

@@ -104,7 +104,7 @@ fn a_paused_walk_follows_renumbered_vectors() {
         assert_eq!(fixture.stored[positions[0] as usize].1, wanted);
         assert_eq!(
             found,
-            Vec::from_iter(fixture.index.distances(&probe, &positions))
+            Vec::from_iter(fixture.index.distances(&probe, &positions, f32::INFINITY))
         );
         assert!(positions.windows(2).all(|pair| pair[0] != pair[1]));
     }
@@ -124,5 +124,50 @@ fn a_walk_is_lost_after_too_many_removals_or_a_cleared_graph() {
         fixture
             .search(&probe, |fixture| fixture.index.unlink_last(usize::MAX))
             .is_none()
+    );
+}
+
+#[test]
+fn a_limit_never_changes_a_distance_up_to_it() {
+    let mut fixture = Fixture::new(3);
+    let positions = Vec::from_iter(0..60);
+    let mut skipped = 0;
+    for metric in [
+        Metric::Cosine,
+        Metric::SquaredEuclidean,
+        Metric::InnerProduct,
+    ] {
+        // The second kind lies far from the origin, and the last ones leave the range of products.
+        for (offset, spread) in [
+            (0.0, 1.0),
+            (1000.0, 1.0),
+            (1.0, 1e-4),
+            (0.0, 1e-25),
+            (0.0, 1e25),
+            (0.0, 0.0),
+        ] {
+            let centre = vec![offset; 64 + fixture.rng.below(400)];
+            let mut index = VectorIndex::new(centre.len(), metric, None);
+            for _ in 0..=positions.len() {
+                index.push(&fixture.near(&centre, spread));
+            }
+            index.remove(7).for_each(drop);
+            let probe = Probe::new(&fixture.near(&centre, spread), metric);
+            let exact = Vec::from_iter(index.distances(&probe, &positions, f32::INFINITY));
+            for (_, limit) in &exact {
+                for (found, wanted) in index.distances(&probe, &positions, *limit).zip(&exact) {
+                    let are_beyond = found.1 > *limit && wanted.1 > *limit;
+                    assert!(
+                        found == *wanted || are_beyond,
+                        "{metric:?} {offset} {spread}"
+                    );
+                    skipped += usize::from(found != *wanted);
+                }
+            }
+        }
+    }
+    assert!(
+        skipped > 1000,
+        "the sketches saved only {skipped} comparisons"
     );
 }

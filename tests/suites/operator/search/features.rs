@@ -201,3 +201,31 @@ fn a_restore_replaces_the_dictionaries_of_a_cluster_or_changes_nothing() {
         &[("FT.DICTDUMP stale", ""), ("FT.DICTDUMP d", "word")],
     );
 }
+
+#[test]
+fn the_limit_on_results_can_be_lifted() {
+    let node = start_node(&[]);
+    ask(&node, "FT.CREATE i SCHEMA t TEXT; HSET a t kettle");
+    let all = format!("FT.SEARCH i kettle NOCONTENT LIMIT 0 {}", i64::MAX);
+    assert!(ask(&node, &all).contains("LIMIT exceeds maximum of 1000000"));
+    ask(&node, "FT.CONFIG SET MAXSEARCHRESULTS -1");
+    assert_eq!(ask(&node, &all), "1 a");
+}
+
+#[test]
+fn hnsw_stands_in_for_vamana_and_says_so() {
+    let node = start_node(&[]);
+    let options = "TYPE UINT8 DIM 1 DISTANCE_METRIC L2 GRAPH_MAX_DEGREE 40 COMPRESSION LVQ8";
+    ask(
+        &node,
+        &format!("FT.CREATE i SCHEMA v VECTOR SVS-VAMANA 10 {options}; HSET a v a; HSET z v z"),
+    );
+    ask(&node, "DEBUG RELOAD");
+    let query =
+        "FT.SEARCH i '*=>[KNN 1 @v $q SEARCH_WINDOW_SIZE 20]' PARAMS 2 q y NOCONTENT DIALECT 2";
+    assert_eq!(ask(&node, query), "1 z");
+    let info = ask(&node, "FT.INFO i");
+    for part in ["algorithm HNSW", "M 20", "stands_in_for SVS-VAMANA"] {
+        assert!(info.contains(part), "{info}");
+    }
+}

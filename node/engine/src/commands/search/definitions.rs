@@ -112,6 +112,9 @@ fn admit(call: &NodeCall<'_>) -> CommandResult {
         if definition.has_newer_options() {
             require_feature(call, Feature::SearchOptions)?;
         }
+        if definition.has_recent_options() {
+            require_feature(call, Feature::SearchLanguages)?;
+        }
     }
     Ok(())
 }

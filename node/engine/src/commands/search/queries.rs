@@ -45,6 +45,7 @@ fn start(
         operation,
         words: words(call.args)?,
         timeout,
+        results_max: usize::try_from(call.params.search_max_search_results).unwrap_or(usize::MAX),
         shards,
     };
     request.set_default_dialect(call.params.search_default_dialect);

@@ -23,10 +23,10 @@ use crate::schema::VectorType;
 
 /// The result of a graph search.
 pub(crate) struct Approximation {
-    /// The distances of the vectors that were found, in ascending order.
+    /// The estimated distances of the vectors that were found, in ascending order.
     pub(crate) distances: Vec<f32>,
-    /// Those that belong to a single document.
-    pub(crate) found: Vec<(DocId, f32)>,
+    /// The documents of those that belong to a single one, in the same order.
+    pub(crate) found: Vec<DocId>,
     /// The documents of the others.
     pub(crate) sharing: DocSet,
 }
@@ -92,6 +92,7 @@ impl Vectors {
         &self.owners.get(position)[0].0
     }
 
+    #[inline]
     fn positions(&self, document: DocId) -> &IdSet<u32> {
         if document.0 < self.positions.len() {
             &self.positions.get(document.0)[0]
@@ -216,21 +217,35 @@ impl Vectors {
         true
     }
 
-    /// Returns each document that has a vector, with its smallest distance.
-    pub(crate) fn distances(&self, probe: &Probe, documents: &[DocId]) -> Vec<(DocId, f32)> {
+    /// Returns each document that has a vector within `limit`, with its smallest distance.
+    pub(crate) fn distances(
+        &self,
+        probe: &Probe,
+        documents: &[DocId],
+        limit: f32,
+    ) -> Vec<(DocId, f32)> {
         let (mut positions, mut owners) = (
             Vec::with_capacity(documents.len()),
             Vec::with_capacity(documents.len()),
         );
         for &document in documents {
-            self.positions(document).append_to(&mut positions);
-            owners.resize(positions.len(), document);
+            match self.positions(document) {
+                IdSet::One(position) => {
+                    positions.push(*position);
+                    owners.push(document);
+                }
+                other => {
+                    other.append_to(&mut positions);
+                    owners.resize(positions.len(), document);
+                }
+            }
         }
-        let mut found = Vec::from_iter(
-            owners
-                .into_iter()
-                .zip(self.index.distances(probe, &positions).map(|it| it.1)),
-        );
+        let mut found = Vec::new();
+        for (at, (_, distance)) in self.index.distances(probe, &positions, limit).enumerate() {
+            if distance <= limit {
+                found.push((owners[at], distance));
+            }
+        }
         found.dedup_by(|next, kept| {
             if next.0 == kept.0 {
                 kept.1 = kept.1.min(next.1);
@@ -269,7 +284,7 @@ impl Vectors {
         for (position, distance) in nearest {
             distances.push(distance);
             match self.owners(position) {
-                IdSet::One(document) => found.push((*document, distance)),
+                IdSet::One(document) => found.push(*document),
                 several => sharing.add(several),
             }
         }

@@ -182,6 +182,16 @@ impl Catalog {
         }
     }
 
+    /// Whether releases before cluster version 16 cannot load an entry.
+    pub fn is_recent(&self, entry: Entry<'_>) -> bool {
+        let Entry::Index(name) = entry else {
+            return false;
+        };
+        self.definitions
+            .get(name)
+            .is_some_and(|index| index.has_recent_options())
+    }
+
     /// Takes over an entry of another catalog, which is faster than loading it again.
     pub fn share(&mut self, entry: Entry<'_>, other: &Catalog) {
         fn copy<T>(name: &[u8], from: &BTreeMap<Vec<u8>, Rc<T>>) -> Option<(Vec<u8>, Rc<T>)> {

@@ -144,6 +144,7 @@ impl Node {
             operation: Operation::Search,
             words,
             timeout: Duration::ZERO,
+            results_max: 1_000_000,
             shards: None,
         };
         let mut task = self.indexes.start(request, Version::Resp2, 1).unwrap();

@@ -23,6 +23,7 @@ pub(super) struct Case<'a> {
     pub(super) templates: Vec<&'a str>,
 }
 
+#[derive(Clone, Copy)]
 enum Setup<'a> {
     Load {
         keys: usize,
@@ -37,19 +38,18 @@ enum Setup<'a> {
 
 pub(super) fn parse(text: &str) -> Result<Vec<Family<'_>>, Failure> {
     let mut families: Vec<Family<'_>> = Vec::new();
+    let mut background = Family::new("", Vec::new());
     for line in text
         .lines()
         .filter(|it| !it.is_empty() && !it.starts_with('#'))
     {
         match line.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
-            Some(name) => families.push(Family {
-                name,
-                setup: Vec::new(),
-                cases: Vec::new(),
-            }),
+            Some(name) => families.push(Family::new(name, background.setup.clone())),
             None => families
                 .last_mut()
-                .and_then(|family| family.add(line))
+                .unwrap_or(&mut background)
+                .add(line)
+                .filter(|()| background.cases.is_empty())
                 .ok_or_else(|| format!("invalid line: {line}"))?,
         }
     }
@@ -57,6 +57,14 @@ pub(super) fn parse(text: &str) -> Result<Vec<Family<'_>>, Failure> {
 }
 
 impl<'a> Family<'a> {
+    fn new(name: &'a str, setup: Vec<Setup<'a>>) -> Self {
+        Family {
+            name,
+            setup,
+            cases: Vec::new(),
+        }
+    }
+
     fn add(&mut self, line: &'a str) -> Option<()> {
         let (head, template) = line.split_once(": ")?;
         match head.split(' ').collect::<Vec<_>>()[..] {

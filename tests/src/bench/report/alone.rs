@@ -43,7 +43,7 @@ pub(super) fn cpu_times(specs: &[ServerSpec], plan: &Plan) -> Result<Vec<Row>, F
         ("GET of 16 KiB", "get-large"),
         ("SET of 16 KiB", "set-large"),
         ("INFO", "info"),
-        ("DUMP of a small hash", "dump-small"),
+        ("DUMP of a hash with 50 fields", "dump-medium"),
     ] {
         let tail = long_tail::Plan {
             suite: long_tail::CASES.to_owned(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::Removed;
 use crate::entry::Entry;
+use crate::value::{Shape, ValueRef};
 
 /// Freeing up to this many elements takes at most a fifth of a millisecond, and usually less than waking a thread.
 const INLINE_ELEMENTS_MAX: usize = 1024;
@@ -49,7 +50,9 @@ impl Disposal {
 
     #[inline]
     pub(super) fn free(&self, entry: Entry, cause: Cause, lazy: LazyCauses) {
-        if entry.free_effort() > INLINE_ELEMENTS_MAX {
+        if let Some(Shape::Collection(value)) = entry.value().map(ValueRef::shape)
+            && value.size() > INLINE_ELEMENTS_MAX
+        {
             self.free_large(entry, cause, lazy);
         }
     }

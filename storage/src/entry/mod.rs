@@ -19,7 +19,7 @@ use std::mem::{ManuallyDrop, size_of};
 use std::ptr::{self, NonNull};
 use std::{fmt, slice};
 
-use crate::collection::{Collection, with_collections};
+use crate::collection::with_collections;
 use crate::long_string::LongString;
 use crate::table::Record;
 use crate::tier::Cold;
@@ -137,15 +137,6 @@ macro_rules! reprs {
                     (self.repr() == Repr::$name).then(|| unsafe { &mut *self.payload().cast() })
                 }
             )*
-
-            /// Like [`Value::len`].
-            #[inline]
-            pub(crate) fn free_effort(&self) -> usize {
-                match self.stored() {
-                    $(Stored::Warm(ValueRef::$name(value)) => Collection::size(value),)*
-                    _ => 1,
-                }
-            }
 
             pub(crate) fn into_value(self) -> Value {
                 let entry = ManuallyDrop::new(self);

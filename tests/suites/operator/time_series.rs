@@ -489,7 +489,10 @@ fn automatic_rules_in_a_cluster_need_a_hash_tag() {
     call(&node, "CLUSTER ADDSLOTSRANGE 0 16383");
     let is_accepted = |line: &str| matches!(node.client().line(line), Ok(Value::Integer(_)));
     assert!(wait_until(TIMEOUT, || is_accepted("TS.ADD {b}raw 1 1")));
-    let refusal = format!("{:?}", node.client().line("TS.ADD raw 1 1"));
+    let Ok(Value::Error(refusal)) = node.client().line("TS.ADD raw 1 1") else {
+        panic!("a key without a hash tag should be refused");
+    };
+    let refusal = String::from_utf8_lossy(&refusal);
     assert!(refusal.contains("needs a hash tag"), "{refusal}");
     assert_eq!(flat(call(&node, "DBSIZE")), "2");
 }

@@ -182,6 +182,7 @@ const CHOSEN: &[&str] = &[
     "oom-score-adj-values=1 2 3",
     "latency-tracking-info-percentiles=90",
     "ts-duplicate-policy=last",
+    "ts-compaction-policy=avg:1M:7d",
     "shutdown-on-sigterm=nosave",
     "shutdown-on-sigint=nosave",
     "supervised=auto",

@@ -9,7 +9,7 @@ use std::{env, iter};
 
 use almandine_platform::fs::canonicalize;
 use almandine_platform::service::{self, Definition};
-use almandine_storage::disk::parent;
+use almandine_storage::formats::disk::parent;
 
 use crate::cli::{self, EarlyExit};
 use crate::{fail, print_line, startup};

@@ -13,7 +13,7 @@ use almandine_engine::commands::table;
 use almandine_engine::process::memory;
 use almandine_platform::fs::share_volume;
 use almandine_platform::process;
-use almandine_storage::tier::{Size, Tier};
+use almandine_storage::keyspace::tier::{Size, Tier};
 use tracing::warn;
 
 /// Renames commands, enters `dir` and loads the users. Also returns a warning, if any. A process can call this once.
@@ -55,7 +55,7 @@ pub(crate) fn log_file_error(params: &Params, error: &io::Error) -> String {
 pub(crate) fn init_seeds() -> u64 {
     // SipHash under a key from the operating system: no output reveals another.
     let random = RandomState::new();
-    almandine_storage::table::seed_hashing([random.hash_one(1), random.hash_one(2)]);
+    almandine_storage::primitives::table::seed_hashing([random.hash_one(1), random.hash_one(2)]);
     random.hash_one(0)
 }
 

@@ -10,95 +10,47 @@
 //!                                     table)
 //! ```
 //!
-//! A string may hold a `hyperloglog`, and a `path_hash` has one Hash per path. The crate also contains the file formats
-//! (`rdb`, `aof`), a file system abstraction (`disk`), and the `meta_store`, which persists a node's cluster state.
+//! A string may hold a `hyperloglog`, and a `path_hash` has one Hash per path. [`keyspace`] has the databases, [`types`]
+//! their values, and [`formats`] the files, including the metadata store. All three are built on [`primitives`].
 //!
 //! Architecture invariant: `storage` does not depend on sockets, RESP connections or the cluster. Time and randomness
 //! are passed in as arguments.
 
-pub mod access;
-pub mod aof;
-pub mod array;
-#[cfg(target_arch = "x86_64")]
-mod avx2;
-pub mod bits;
-pub mod blob;
-mod collection;
-pub mod compaction;
-mod cow_box;
-pub mod db;
-pub mod digest;
-pub mod disk;
-mod entry;
-pub mod glob;
-pub mod hash;
-pub mod hyperloglog;
-pub mod intset;
-pub mod json;
-pub mod list;
-pub mod listpack;
-pub mod long_string;
-pub mod member;
-pub mod meta_store;
-mod murmur;
-mod node_deque;
-mod packed;
-pub mod pair;
-pub mod path_hash;
-pub mod prefetch;
-pub mod probabilistic;
-pub mod rdb;
-pub mod regex;
-pub mod rng;
-pub mod serialized;
-pub mod set;
-pub mod stream;
-pub mod string;
-pub mod suggestions;
-pub mod table;
-pub mod table_stats;
-mod tables;
-mod tagged;
-pub mod thresholds;
-pub mod tier;
-pub mod time_series;
-pub mod tree;
-pub mod value;
-mod varint;
-pub mod vector;
-pub mod work;
-pub mod zset;
+pub mod formats;
+pub mod keyspace;
+pub mod primitives;
+pub mod types;
 
-pub use access::{Access, Usage};
-pub use array::Array;
-pub use blob::Blob;
-pub use db::{
+pub use formats::serialized::serialized_len;
+pub use keyspace::db::{
     AnyKey, Candidate, Cause, ColdKeys, CompactionPass, Databases, DatasetExport, Db, Disposal,
     Elements, EncodeCursor, ExpiredFields, KeyDetails, KeyEncoder, KeySize, KeyUse, LazyCauses,
     Loan, Removed, StoredKey, Thawed, Ttl, Waiters,
 };
-pub use hash::Hash;
-pub use intset::Intset;
-pub use json::Json;
-pub use list::List;
-pub use listpack::Listpack;
-pub use long_string::SharedBytes;
-pub use member::Member;
-pub use pair::{Pair, PairRef};
-pub use path_hash::PathHash;
-pub use probabilistic::{Bloom, CountMin, Cuckoo, TDigest, TopK};
-pub use rng::Rng;
-pub use serialized::serialized_len;
-pub use set::Set;
-pub use stream::Stream;
-pub use string::{StrRef, StringEncoding};
-pub use suggestions::Suggestions;
-pub use table::{Record, Table};
-pub use table_stats::TableStats;
-pub use tables::{GROUPS, KeyHasher, Layout, SLOTS, SlotOf};
-pub use tagged::Tagged;
-pub use thresholds::Thresholds;
-pub use time_series::TimeSeries;
-pub use value::{Kind, Stored, Value, ValueRef, WrongType};
-pub use vector::VectorSet;
-pub use zset::Zset;
+pub use keyspace::tables::{GROUPS, KeyHasher, Layout, SLOTS, SlotOf};
+pub use primitives::access::{Access, Usage};
+pub use primitives::blob::Blob;
+pub use primitives::long_string::SharedBytes;
+pub use primitives::member::Member;
+pub use primitives::pair::{Pair, PairRef};
+pub use primitives::rng::Rng;
+pub use primitives::string::{StrRef, StringEncoding};
+pub use primitives::table::{Record, Table};
+pub use primitives::table_stats::TableStats;
+pub use types::array::Array;
+pub use types::hash::Hash;
+pub use types::intset::Intset;
+pub use types::json::Json;
+pub use types::list::List;
+pub use types::listpack::Listpack;
+pub use types::path_hash::PathHash;
+pub use types::probabilistic::{Bloom, CountMin, Cuckoo, TDigest, TopK};
+pub use types::set::Set;
+pub use types::stream::Stream;
+pub use types::suggestions::Suggestions;
+pub use types::tagged::Tagged;
+pub use types::thresholds::Thresholds;
+pub use types::time_series::TimeSeries;
+pub use types::value::{Kind, Stored, Value, ValueRef, WrongType};
+pub use types::vector::VectorSet;
+pub use types::zset::Zset;

@@ -1,8 +1,8 @@
 //! The digests that replicas compare with their primaries.
 
-use almandine_storage::digest::{self, Position};
-use almandine_storage::list::End;
-use almandine_storage::stream::{Group, Id, Pending};
+use almandine_storage::keyspace::digest::{self, Position};
+use almandine_storage::types::list::End;
+use almandine_storage::types::stream::{Group, Id, Pending};
 use almandine_storage::{
     Array, Hash, Json, List, PathHash, Rng, Set, StoredKey, StrRef, Stream, Thresholds, Usage,
     ValueRef, Zset,

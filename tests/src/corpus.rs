@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use almandine_cluster::frame::Frame;
-use almandine_storage::rdb::{Compression, Item, Reader, Verify, dump};
+use almandine_storage::formats::rdb::{Compression, Item, Reader, Verify, dump};
 use almandine_storage::{Rng, Thresholds};
 
 use crate::contents::{

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use almandine_storage::rdb::Verify;
+use almandine_storage::formats::rdb::Verify;
 use almandine_tests::contents::{
     differences, fill, fill_newer, read_contents, read_file, samples, unsupported_vector_set,
     vector_sets,

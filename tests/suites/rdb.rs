@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use almandine_storage::Usage;
-use almandine_storage::rdb::Verify;
+use almandine_storage::formats::rdb::Verify;
 use almandine_tests::contents::{
     Contents, LIBRARY, arrays, differences, encodings, fill, fill_newer, newer_samples,
     path_hashes, read_contents, read_file, samples, vector_sets, write_file,

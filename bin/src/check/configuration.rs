@@ -7,7 +7,7 @@ use std::{io, iter};
 use almandine_catalog::params::Params;
 use almandine_engine::acl;
 use almandine_engine::commands::table;
-use almandine_storage::disk;
+use almandine_storage::formats::disk;
 
 use super::data::{self, StateCopy};
 use super::warn;

@@ -12,7 +12,7 @@ use almandine_engine::commands::table;
 use almandine_engine::execution::loader;
 use almandine_engine::node::Node;
 use almandine_node::actors::config::membership::Membership;
-use almandine_storage::disk;
+use almandine_storage::formats::disk;
 
 use super::kind::Kind;
 use super::{Report, warn};

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use almandine_storage::rdb;
+use almandine_storage::formats::rdb;
 
 /// Bytes that are read to recognize a file without a known extension.
 const SAMPLE_BYTES: u64 = 64 << 10;

@@ -7,7 +7,7 @@ use std::path::{self, Path, PathBuf};
 
 use almandine_catalog::params::Params;
 use almandine_catalog::params::layers::{Account, Layers};
-use almandine_storage::disk::{Disk, RealDisk};
+use almandine_storage::formats::disk::{Disk, RealDisk};
 
 use super::{ALREADY_ON, Origin, SettingError, Settings, log_level, tuning, yes_or_no};
 

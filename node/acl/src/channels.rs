@@ -1,7 +1,7 @@
 //! Channel permissions of a selector.
 
 use almandine_catalog::channels::Kind;
-use almandine_storage::glob;
+use almandine_storage::primitives::glob;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Channels {

@@ -12,7 +12,7 @@ use almandine_catalog::params::layers::Account;
 use almandine_catalog::params::rewrite::{self, AccountLine};
 use almandine_catalog::params::{Params, text};
 use almandine_protocol::quoting;
-use almandine_storage::disk::replace_file;
+use almandine_storage::formats::disk::replace_file;
 
 use super::rules::{join_selectors, redact_passwords};
 use super::selector::RuleFormat;

@@ -4,7 +4,7 @@
 //! as one `u64`, so twenty patterns cost little more than one.
 
 use almandine_catalog::KeyFlags;
-use almandine_storage::glob;
+use almandine_storage::primitives::glob;
 
 /// Read and write permissions granted by a pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

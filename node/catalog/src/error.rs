@@ -4,9 +4,10 @@ use std::borrow::Cow;
 use std::fmt::Display;
 
 use almandine_protocol::before_nul;
-use almandine_storage::tier::PartError;
-use almandine_storage::work::Exhausted;
-use almandine_storage::{WrongType, json};
+use almandine_storage::WrongType;
+use almandine_storage::keyspace::tier::PartError;
+use almandine_storage::primitives::work::Exhausted;
+use almandine_storage::types::json;
 
 /// An error reply, starting with its code and without the leading dash. Stored as bytes because it may quote the
 /// request.

@@ -3,7 +3,7 @@
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, CommandError, CommandHeader};
 use almandine_protocol::Reply;
-use almandine_storage::tier::PartReads;
+use almandine_storage::keyspace::tier::PartReads;
 use almandine_storage::{Db, Rng, Thresholds, Value};
 
 use crate::cursor::Cursors;

@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;
 use almandine_storage::Rng;
-use almandine_storage::work::{Budget, ELEMENT};
+use almandine_storage::primitives::work::{Budget, ELEMENT};
 
 use crate::work::check_overflow;
 

@@ -12,7 +12,7 @@
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::{Reply, number};
 use almandine_storage::Kind;
-use almandine_storage::glob::NameFilter;
+use almandine_storage::primitives::glob::NameFilter;
 
 use crate::cursor::Cursors;
 

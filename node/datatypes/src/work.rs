@@ -6,7 +6,7 @@ use std::hash::Hash;
 use almandine_catalog::CommandError;
 use almandine_protocol::Reply;
 use almandine_storage::ValueRef;
-use almandine_storage::work::{Budget, ELEMENT, FACTOR};
+use almandine_storage::primitives::work::{Budget, ELEMENT, FACTOR};
 
 use crate::{Call, CommandResult};
 

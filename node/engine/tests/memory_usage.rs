@@ -3,7 +3,7 @@
 use std::alloc::System;
 
 use almandine_engine::process::memory::{Counting, used};
-use almandine_storage::list::End;
+use almandine_storage::types::list::End;
 use almandine_storage::{Db, Hash, Layout, List, Rng, Set, Thresholds, Ttl, Zset};
 
 #[global_allocator]

@@ -5,7 +5,7 @@ use almandine_catalog::CommandError;
 use almandine_cluster::failover::HandoverState;
 use almandine_engine::commands::{CommandResult, NodeCall};
 use almandine_engine::node::effects::{Effect, SwitchoverRequest};
-use almandine_storage::glob;
+use almandine_storage::primitives::glob;
 use tracing::warn;
 
 use super::group::{PortContext, parse_at_least};

@@ -7,7 +7,7 @@ use almandine_catalog::{Args, CommandError};
 use almandine_engine::commands::{CommandResult, NodeCall};
 use almandine_engine::node::Node;
 use almandine_protocol::{Reply, number};
-use almandine_storage::glob;
+use almandine_storage::primitives::glob;
 
 use super::records::RecordBuilder;
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use actix::{Actor, AsyncContext, Context, Handler, Message, WrapFuture};
 use almandine_cluster::incident::Incident;
 use almandine_engine::node::Node;
-use almandine_storage::disk::replace_file;
+use almandine_storage::formats::disk::replace_file;
 use tokio::task::spawn_blocking;
 use tracing::warn;
 

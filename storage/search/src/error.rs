@@ -82,14 +82,14 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-impl From<almandine_storage::json::Error> for Error {
-    fn from(error: almandine_storage::json::Error) -> Self {
+impl From<almandine_storage::types::json::Error> for Error {
+    fn from(error: almandine_storage::types::json::Error) -> Self {
         error!("Invalid JSONPath: {error}")
     }
 }
 
-impl From<almandine_storage::tier::Unreadable> for Error {
-    fn from(error: almandine_storage::tier::Unreadable) -> Self {
+impl From<almandine_storage::keyspace::tier::Unreadable> for Error {
+    fn from(error: almandine_storage::keyspace::tier::Unreadable) -> Self {
         Error::Unreadable(error.to_string())
     }
 }

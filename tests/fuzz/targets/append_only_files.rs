@@ -3,7 +3,7 @@
 
 mod memory;
 
-use almandine_storage::aof::{Manifest, RequestReader, contains_request};
+use almandine_storage::formats::aof::{Manifest, RequestReader, contains_request};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|file: &[u8]| {

@@ -4,7 +4,7 @@
 mod compressed;
 mod memory;
 
-use almandine_storage::rdb::{Compression, Verify, dump, restore};
+use almandine_storage::formats::rdb::{Compression, Verify, dump, restore};
 use almandine_storage::{Rng, Thresholds, Value};
 use libfuzzer_sys::fuzz_target;
 

@@ -4,7 +4,7 @@
 mod compressed;
 mod memory;
 
-use almandine_storage::rdb::{Reader, Verify};
+use almandine_storage::formats::rdb::{Reader, Verify};
 use almandine_storage::{Rng, Thresholds};
 use libfuzzer_sys::fuzz_target;
 

@@ -12,8 +12,8 @@ use almandine_engine::acl::AclSnapshot;
 use almandine_engine::commands::table;
 use almandine_node::actors::config::membership::Membership;
 use almandine_node::actors::config::removed_file::OnRemovedFile;
-use almandine_storage::meta_store::MetaStore;
-use almandine_storage::tier::{Size, Tier};
+use almandine_storage::formats::meta_store::MetaStore;
+use almandine_storage::keyspace::tier::{Size, Tier};
 use clap::Parser;
 
 /// Sets up what the binary sets up once per process.
@@ -23,7 +23,7 @@ pub(crate) fn initialise() {
         .with_ansi(false)
         .with_target(false)
         .init();
-    almandine_storage::table::seed_hashing([1, 2]);
+    almandine_storage::primitives::table::seed_hashing([1, 2]);
     table::index();
 }
 

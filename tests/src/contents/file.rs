@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::Unbounded;
 
-use almandine_storage::array::MAX_INDEX;
-use almandine_storage::list::End;
-use almandine_storage::rdb::{
+use almandine_storage::formats::rdb::{
     self, ChecksumMode, Compression, Error, Item, Reader, Verify, Writer,
 };
-use almandine_storage::vector::{Quantization, Shape};
+use almandine_storage::types::array::MAX_INDEX;
+use almandine_storage::types::list::End;
+use almandine_storage::types::vector::{Quantization, Shape};
 use almandine_storage::{
     Array, Hash, Json, List, PathHash, Rng, Set, StoredKey, StrRef, Thresholds, Usage, Value,
     ValueRef, VectorSet, Zset,

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 
-use almandine_storage::probabilistic::{CuckooShape, Grid, Refusal};
+use almandine_storage::types::probabilistic::{CuckooShape, Grid, Refusal};
 use almandine_storage::{Bloom, CountMin, Cuckoo, TDigest, TopK, Value};
 
 use super::file::content_of;

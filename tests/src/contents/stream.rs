@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use almandine_storage::stream::{Group, Id, Pending};
+use almandine_storage::types::stream::{Group, Id, Pending};
 use almandine_storage::{StrRef, Stream, Thresholds};
 
 use super::server::ok;

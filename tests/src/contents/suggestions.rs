@@ -1,6 +1,6 @@
 //! Samples of suggestion dictionaries.
 
-use almandine_storage::suggestions::{Suggestion, Update};
+use almandine_storage::types::suggestions::{Suggestion, Update};
 use almandine_storage::{Suggestions, Value};
 
 use super::file::content_of;

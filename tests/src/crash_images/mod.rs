@@ -20,7 +20,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use almandine_storage::Rng;
-use almandine_storage::meta_store::MetaStore;
+use almandine_storage::formats::meta_store::MetaStore;
 
 use self::disk::Recording;
 use self::writer::{State, WRITER, changes, matches_commit, number};

@@ -7,7 +7,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use almandine_storage::Rng;
-use almandine_storage::meta_store::{Change, MetaStore};
+use almandine_storage::formats::meta_store::{Change, MetaStore};
 
 /// The subcommand that runs [`write`].
 pub(super) const WRITER: &str = "meta-store-writer";

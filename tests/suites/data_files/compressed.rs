@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::Read;
 
-use almandine_storage::rdb::{Error, Item, Reader, Verify};
+use almandine_storage::formats::rdb::{Error, Item, Reader, Verify};
 use almandine_storage::{Rng, Thresholds, Value};
 use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, Tool};
 

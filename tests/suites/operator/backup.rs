@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fs, thread};
 
-use almandine_storage::rdb::Verify;
+use almandine_storage::formats::rdb::Verify;
 use almandine_tests::authority::CertificateAuthority;
 use almandine_tests::cluster::Cluster;
 use almandine_tests::contents::{LIBRARY, fill, read_file, samples};

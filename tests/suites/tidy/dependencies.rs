@@ -95,7 +95,7 @@ const DEPENDENCIES: &[Dependency] = &[
     ),
     dependency("rustyline", &["bin/admin/src/cli/prompt.rs"]),
     dependency("ratatui", &["bin/admin/src/top/"]),
-    dependency("signal_hook", &["node/platform/src/"]),
+    dependency("signal_hook", &["storage/platform/src/"]),
     dependency("object_store", &["bin/admin/src/store/"]),
     dependency("futures_util", &["bin/admin/src/store/"]),
     dependency(
@@ -105,8 +105,11 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency("humantime", &["bin/admin/src/backup/", "node/audit/src/"]),
     dependency("jsonwebtoken", &["node/token/src/"]),
     dependency("reqwest", &["node/src/actors/token/"]),
-    dependency("crc_fast", &["storage/src/rdb/"]),
-    dependency("crc", &["storage/src/meta_store/", "cluster/src/slot.rs"]),
+    dependency("crc_fast", &["storage/src/formats/rdb/"]),
+    dependency(
+        "crc",
+        &["storage/src/formats/meta_store/", "cluster/src/slot.rs"],
+    ),
     dependency(
         "foldhash",
         &[
@@ -115,15 +118,15 @@ const DEPENDENCIES: &[Dependency] = &[
             "storage/search/src/index/prefixes.rs",
             "storage/search/src/index/dictionary.rs",
             "storage/search/src/index/vectors/digests.rs",
-            "storage/src/regex.rs",
-            "storage/src/db/label_index.rs",
-            "storage/src/tier/",
+            "storage/src/primitives/regex.rs",
+            "storage/src/keyspace/db/label_index.rs",
+            "storage/src/keyspace/tier/",
             "node/engine/src/registries/outgoing.rs",
             "node/engine/src/scripting/scripts.rs",
-            "storage/src/table/hashing.rs",
-            "storage/src/db/waiters.rs",
-            "storage/src/listpack/import.rs",
-            "storage/src/vector/loader.rs",
+            "storage/src/primitives/table/hashing.rs",
+            "storage/src/keyspace/db/waiters.rs",
+            "storage/src/types/listpack/import.rs",
+            "storage/src/types/vector/loader.rs",
         ],
     ),
     // Nonces for cluster bus authentication, and ACL GENPASS.
@@ -174,9 +177,12 @@ const DEPENDENCIES: &[Dependency] = &[
     ),
     dependency(
         "libc",
-        &["node/platform/src/", "node/src/actors/connection/io_uring/"],
+        &[
+            "storage/platform/src/",
+            "node/src/actors/connection/io_uring/",
+        ],
     ),
-    dependency("lz4_flex", &["storage/src/rdb/"]),
+    dependency("lz4_flex", &["storage/src/formats/rdb/"]),
     dependency("libmimalloc_sys", &["bin/allocator/src/lib.rs"]),
     dependency(
         "memchr",
@@ -195,9 +201,9 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "multiversion",
         &[
-            "storage/src/vector/kernels.rs",
-            "storage/src/bits/mod.rs",
-            "storage/src/bits/",
+            "storage/src/types/vector/kernels.rs",
+            "storage/src/primitives/bits/mod.rs",
+            "storage/src/primitives/bits/",
         ],
     ),
     dependency("num_bigint", &["protocol/src/number/"]),
@@ -209,13 +215,13 @@ const DEPENDENCIES: &[Dependency] = &[
     // Certificates for tests.
     dependency("rcgen", &[]),
     // Matches untrusted patterns in linear time.
-    dependency("regex_automata", &["storage/src/regex.rs"]),
+    dependency("regex_automata", &["storage/src/primitives/regex.rs"]),
     dependency("jsonc_parser", &["bin/src/garnet/file.rs"]),
     dependency(
         "zmij",
         &[
-            "storage/src/json/number.rs",
-            "storage/src/time_series/text.rs",
+            "storage/src/types/json/number.rs",
+            "storage/src/types/time_series/text.rs",
         ],
     ),
     // A third-party client for tests.
@@ -295,14 +301,14 @@ const DEPENDENCIES: &[Dependency] = &[
         ],
     ),
     // Stores the cluster state. No sled type leaves the metadata store.
-    dependency("sled", &["storage/src/meta_store/"]),
+    dependency("sled", &["storage/src/formats/meta_store/"]),
     dependency("slog", &["cluster/src/raft/mod.rs"]),
     dependency(
         "socket2",
         &[
             "bin/admin/src/client/",
             "node/src/actors/replication/primary/connection.rs",
-            "node/platform/src/",
+            "storage/platform/src/",
             "node/src/actors/connection/io_uring/",
             "node/src/actors/listener/",
         ],
@@ -313,7 +319,7 @@ const DEPENDENCIES: &[Dependency] = &[
             "bin/admin/src/store/",
             "node/src/actors/",
             "bin/src/signals.rs",
-            "node/platform/src/",
+            "storage/platform/src/",
         ],
     ),
     dependency(
@@ -334,9 +340,9 @@ const DEPENDENCIES: &[Dependency] = &[
         ],
     ),
     dependency("tracing_subscriber", &["bin/src/logging/"]),
-    dependency("dunce", &["node/platform/src/"]),
-    dependency("windows_service", &["node/platform/src/"]),
-    dependency("windows_sys", &["node/platform/src/"]),
+    dependency("dunce", &["storage/platform/src/"]),
+    dependency("windows_service", &["storage/platform/src/"]),
+    dependency("windows_sys", &["storage/platform/src/"]),
     dependency("x509_cert", &["node/tls/src/certificate/mod.rs"]),
     dependency(
         "xxhash_rust",
@@ -344,8 +350,8 @@ const DEPENDENCIES: &[Dependency] = &[
             "node/engine/src/execution/forwarded/rules.rs",
             "node/datatypes/src/string/condition.rs",
             "node/engine/src/execution/loader/fingerprint.rs",
-            "storage/src/digest/mod.rs",
-            "storage/src/tier/cold.rs",
+            "storage/src/keyspace/digest/mod.rs",
+            "storage/src/keyspace/tier/cold.rs",
             "storage/search/src/",
         ],
     ),
@@ -353,7 +359,7 @@ const DEPENDENCIES: &[Dependency] = &[
         "zstd",
         &[
             "node/src/actors/replication/compression.rs",
-            "storage/src/rdb/",
+            "storage/src/formats/rdb/",
         ],
     ),
 ];
@@ -405,7 +411,7 @@ fn only_the_platform_crate_and_io_uring_know_the_system() {
     const ALLOWED: [&str; 6] = [
         "node/src/actors/tier/mod.rs",
         "node/src/actors/tier/io_uring.rs",
-        "node/platform/",
+        "storage/platform/",
         "node/src/actors/connection/io_uring/",
         "node/src/actors/connection/mod.rs",
         "node/src/actors/connection/socket.rs",

@@ -75,8 +75,8 @@ const LINES_MAX: usize = 600;
 /// How far an exception's limit may exceed the file's length, so that not every edit has to update it.
 const SLACK: usize = 100;
 const LONG_FILES: &[(&str, usize)] = &[
-    ("storage/src/entry/mod.rs", 650),
-    ("storage/src/listpack/mod.rs", 750),
+    ("storage/src/keyspace/entry/mod.rs", 650),
+    ("storage/src/types/listpack/mod.rs", 750),
     ("tests/src/differential/tolerated/mod.rs", 700),
 ];
 
@@ -144,7 +144,7 @@ const PACKAGES: &[&str] = &[
     "node/resources",
     "node/sentinel",
     "node/lua",
-    "node/platform",
+    "storage/platform",
     "bin/probe",
     "node/tls",
     "protocol",

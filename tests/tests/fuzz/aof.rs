@@ -1,6 +1,6 @@
 //! AOFs and manifests with truncation, bit flips and holes. Intact commands are read and the damage is reported.
 
-use almandine_storage::aof::{Manifest, ReadError, RequestReader, Tail, contains_request};
+use almandine_storage::formats::aof::{Manifest, ReadError, RequestReader, Tail, contains_request};
 
 use crate::allocations::allocated;
 use crate::{FuzzRng, inputs};

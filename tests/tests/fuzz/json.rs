@@ -2,9 +2,11 @@
 
 use std::rc::Rc;
 
-use almandine_storage::json::{Dialect, Edit, Edits, Error, Evaluator, Lookup, Number, Path};
-use almandine_storage::rdb::{Verify, restore};
-use almandine_storage::work::Budget;
+use almandine_storage::formats::rdb::{Verify, restore};
+use almandine_storage::primitives::work::Budget;
+use almandine_storage::types::json::{
+    Dialect, Edit, Edits, Error, Evaluator, Lookup, Number, Path,
+};
 use almandine_storage::{Json, Rng, Thresholds};
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! A length field alone reserves no memory.
 
 use almandine_cluster::frame::Frame;
-use almandine_storage::rdb::{Reader, Verify};
+use almandine_storage::formats::rdb::{Reader, Verify};
 use almandine_storage::{Rng, Thresholds};
 
 use crate::allocations::peak_of;

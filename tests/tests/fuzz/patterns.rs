@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use almandine_storage::glob::{self, Glob};
+use almandine_storage::primitives::glob::{self, Glob};
 use almandine_tests::sys;
 
 use crate::{FuzzRng, inputs};

@@ -2,8 +2,8 @@
 
 use std::num::NonZeroU32;
 
-use almandine_storage::probabilistic::{Chunked, CuckooShape, Grid, Quota};
-use almandine_storage::rdb::{self, Compression, Verify};
+use almandine_storage::formats::rdb::{self, Compression, Verify};
+use almandine_storage::types::probabilistic::{Chunked, CuckooShape, Grid, Quota};
 use almandine_storage::{Bloom, CountMin, Cuckoo, Rng, TDigest, Thresholds, TopK, Value};
 use almandine_tests::contents::{Content, filters_and_sketches};
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use almandine_storage::Rng;
-use almandine_storage::rdb::Verify;
+use almandine_storage::formats::rdb::Verify;
 use almandine_tests::contents::read_file;
 
 use crate::allocations::peak_of;

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use almandine_storage::meta_store::{MetaStore, MetaStoreError};
+use almandine_storage::formats::meta_store::{MetaStore, MetaStoreError};
 use almandine_tests::crash_images::{DiskKind, KillsPlan, Plan, Report, kill_repeatedly, run};
 use almandine_tests::process::Directory;
 use almandine_tests::seed;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use almandine_cluster::slot::SlotSet;
-use almandine_storage::rdb::Item;
+use almandine_storage::formats::rdb::Item;
 use anyhow::{Error, Result, bail, ensure};
 use indicatif::ProgressBar;
 

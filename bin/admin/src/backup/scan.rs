@@ -4,7 +4,7 @@ use std::io::{self, Read};
 
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::topology::Homes;
-use almandine_storage::rdb::{Item, Reader, Verify};
+use almandine_storage::formats::rdb::{Item, Reader, Verify};
 use almandine_storage::{Rng, Thresholds};
 use anyhow::{Context, Result, ensure};
 use indicatif::ProgressBar;

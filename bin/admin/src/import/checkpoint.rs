@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{BufReader, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use almandine_storage::disk::replace_file;
+use almandine_storage::formats::disk::replace_file;
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! Converts Garnet's geo indexes. Its scores divide the latitudes from pole to pole, and ours only those of Web Mercator.
 
-use almandine_storage::glob;
+use almandine_storage::primitives::glob;
 
 use super::content::{Content, Members, Table, parse_score, score_text};
 use super::reader::Outcome;

@@ -2,7 +2,7 @@
 
 use almandine_protocol::Value;
 use almandine_search::{Catalog, Command, Source};
-use almandine_storage::rdb::search::synonym_commands;
+use almandine_storage::formats::rdb::search::synonym_commands;
 use anyhow::{Context, Result, ensure};
 
 use super::Flags;

@@ -27,7 +27,7 @@ mod verify;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use almandine_storage::disk::parent;
+use almandine_storage::formats::disk::parent;
 use anyhow::{Context, Result, ensure};
 
 use self::checkpoint::Checkpoint;

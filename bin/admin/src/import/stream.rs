@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use almandine_protocol::Value;
 use almandine_storage::ValueRef;
-use almandine_storage::rdb::{self, Compression, Family};
-use almandine_storage::stream::{self, Id};
+use almandine_storage::formats::rdb::{self, Compression, Family};
+use almandine_storage::types::stream::{self, Id};
 
 use super::content::PART;
 use super::reader::{Bytes, Request, push, string, strings};

@@ -3,8 +3,8 @@
 use almandine_cluster::slot::Slot;
 use almandine_protocol::Value;
 use almandine_storage::ValueRef;
-use almandine_storage::rdb::{self, Compression};
-use almandine_storage::time_series::{
+use almandine_storage::formats::rdb::{self, Compression};
+use almandine_storage::types::time_series::{
     Aggregation, DuplicatePolicy, Labels, Sample, Settings, TIME_MAX, TimeSeries, Update,
 };
 

@@ -2,7 +2,7 @@
 
 use almandine_protocol::Value;
 use almandine_search::{Catalog, Command};
-use almandine_storage::rdb::search::dictionary_commands;
+use almandine_storage::formats::rdb::search::dictionary_commands;
 use anyhow::{Context, Result};
 
 use super::Loader;

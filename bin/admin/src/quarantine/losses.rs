@@ -9,7 +9,7 @@ use almandine_catalog::databases::destination;
 use almandine_catalog::stream::{Next, RequestSplitter, entry_id_position};
 use almandine_cluster::slot::Slot;
 use almandine_cluster::topology::Homes;
-use almandine_storage::rdb::{Item, Reader, Verify};
+use almandine_storage::formats::rdb::{Item, Reader, Verify};
 use almandine_storage::{Rng, Thresholds};
 use anyhow::{Context, Result};
 

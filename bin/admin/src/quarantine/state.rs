@@ -2,8 +2,9 @@
 
 use std::fmt;
 
-use almandine_storage::rdb::{self, Compression, Family, Verify};
-use almandine_storage::{Kind, Rng, StoredKey, StrRef, Thresholds, Usage, ValueRef, digest};
+use almandine_storage::formats::rdb::{self, Compression, Family, Verify};
+use almandine_storage::keyspace::digest;
+use almandine_storage::{Kind, Rng, StoredKey, StrRef, Thresholds, Usage, ValueRef};
 
 use crate::output;
 use crate::time::Time;

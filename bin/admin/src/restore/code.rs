@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use almandine_catalog::Args;
-use almandine_storage::rdb;
+use almandine_storage::formats::rdb;
 use anyhow::{Context, Error, Result};
 
 use crate::loader::Loader;

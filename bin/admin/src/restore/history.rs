@@ -7,7 +7,7 @@ use almandine_catalog::{Args, Module};
 use almandine_cluster::slot::{SLOTS, Slot, SlotSet};
 use almandine_cluster::topology::Homes;
 use almandine_protocol::Value;
-use almandine_storage::rdb::Item;
+use almandine_storage::formats::rdb::Item;
 use anyhow::{Context, Result, bail, ensure};
 
 use super::command::{CommandLookup, RecordedCommand};

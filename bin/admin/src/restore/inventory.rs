@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::topology::Homes;
 use almandine_storage::ValueRef;
-use almandine_storage::rdb::{self, Compression, Entry, Item};
+use almandine_storage::formats::rdb::{self, Compression, Entry, Item};
 use anyhow::{Result, bail};
 use sha2::{Digest, Sha256};
 

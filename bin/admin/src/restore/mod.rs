@@ -15,7 +15,7 @@ use std::time::{Duration, SystemTime};
 
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_protocol::Value;
-use almandine_storage::rdb::Item;
+use almandine_storage::formats::rdb::Item;
 use anyhow::{Context, Result, bail, ensure};
 
 use self::code::Existing;

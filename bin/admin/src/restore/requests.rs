@@ -1,7 +1,7 @@
 //! Turns a key from an RDB file into requests, with the encoders that `storage` has for every type.
 
-use almandine_storage::aof::{RequestEncoder, RequestReader};
-use almandine_storage::rdb::{self, Compression, Entry};
+use almandine_storage::formats::aof::{RequestEncoder, RequestReader};
+use almandine_storage::formats::rdb::{self, Compression, Entry};
 use almandine_storage::{EncodeCursor, KeyEncoder, StoredKey, Usage};
 use anyhow::Result;
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::Homes;
-use almandine_storage::rdb::Item;
+use almandine_storage::formats::rdb::Item;
 use anyhow::{Context, Result, ensure};
 
 use crate::backup::Settings;

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
 use almandine_platform::fs::{options_with_mode, sync_all};
-use almandine_storage::disk::{replace_file, sync_parent};
+use almandine_storage::formats::disk::{replace_file, sync_parent};
 use anyhow::Result;
 
 use super::{FileInfo, Listing, Sink, Store, is_between};

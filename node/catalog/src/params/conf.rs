@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use almandine_platform::{SYSTEM, System};
 use almandine_protocol::quoting::unquote;
-use almandine_storage::glob;
+use almandine_storage::primitives::glob;
 
 use crate::params::text::{column, decoded, lines};
 

@@ -54,7 +54,9 @@ use std::thread::available_parallelism;
 use almandine_platform::fs::canonicalize;
 use almandine_platform::{SYSTEM, System};
 use almandine_protocol::Limits;
-use almandine_storage::rdb::{ChecksumMode, Compression, Family, LoadChecks, Verify, Versions};
+use almandine_storage::formats::rdb::{
+    ChecksumMode, Compression, Family, LoadChecks, Verify, Versions,
+};
 use almandine_storage::{Access, Thresholds};
 
 pub use self::time_series::{AutomaticRule, CompactionPolicy};

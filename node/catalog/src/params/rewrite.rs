@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 
 use almandine_protocol::quoting::write_word;
-use almandine_storage::disk::replace_file;
+use almandine_storage::formats::disk::replace_file;
 
 use crate::params::conf::split_directive;
 use crate::params::directives::{self, DirectiveKind};

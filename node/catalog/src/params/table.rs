@@ -6,7 +6,7 @@
 //! `Live` parameters can be changed by CONFIG SET, `Protected` ones only with `enable-protected-configs`, and `Startup`
 //! ones never. `Inert` parameters are accepted but ignored; `Refused` ones reject any value but the default.
 
-use almandine_storage::time_series::DuplicatePolicy;
+use almandine_storage::types::time_series::DuplicatePolicy;
 
 use crate::events::Class;
 use crate::params::Successor::{AtLeast, Enabled, Equal, Free, Limit, Ranked, Rehearsed};

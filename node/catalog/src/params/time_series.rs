@@ -1,7 +1,7 @@
 //! The values of the time series parameters.
 
 use almandine_protocol::number;
-use almandine_storage::time_series::{Aggregation, Buckets, DuplicatePolicy};
+use almandine_storage::types::time_series::{Aggregation, Buckets, DuplicatePolicy};
 
 use crate::params::ParamError;
 use crate::params::kind::{Keywords, Kind, append, single};

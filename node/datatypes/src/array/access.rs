@@ -3,7 +3,7 @@
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_storage::Array;
-use almandine_storage::array::{MAX_INDEX, SLICE_LEN};
+use almandine_storage::types::array::{MAX_INDEX, SLICE_LEN};
 
 use super::{Call, CommandResult, IndexRange, index, limit, write_index};
 use crate::work::Repeats;

@@ -7,7 +7,7 @@ use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_protocol::number;
 use almandine_storage::Array;
-use almandine_storage::array::MAX_INDEX;
+use almandine_storage::types::array::MAX_INDEX;
 
 use super::{BAD_INDEX, Call, CommandResult, write_index};
 

@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::{Reply, number};
-use almandine_storage::array::MAX_INDEX;
+use almandine_storage::types::array::MAX_INDEX;
 
 pub use self::entries::COMMANDS;
 use crate::{Call, CommandResult};

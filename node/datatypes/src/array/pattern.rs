@@ -6,8 +6,8 @@
 use std::fmt::Write;
 
 use almandine_catalog::CommandError;
-use almandine_storage::regex::{Regex, Rejection};
-use almandine_storage::work::{Budget, Exhausted};
+use almandine_storage::primitives::regex::{Regex, Rejection};
+use almandine_storage::primitives::work::{Budget, Exhausted};
 
 /// Maximum pattern length in bytes.
 const LENGTH_MAX: usize = 2048;

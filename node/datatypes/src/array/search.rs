@@ -4,9 +4,9 @@ use std::borrow::Cow;
 
 use almandine_catalog::{Args, CommandError};
 use almandine_storage::Array;
-use almandine_storage::glob::Glob;
-use almandine_storage::regex::{Extent, Regex};
-use almandine_storage::work::{Budget, ELEMENT, Exhausted};
+use almandine_storage::primitives::glob::Glob;
+use almandine_storage::primitives::regex::{Extent, Regex};
+use almandine_storage::primitives::work::{Budget, ELEMENT, Exhausted};
 use memchr::memmem::Finder;
 
 use super::{Call, CommandResult, IndexRange, index, limit, pattern, write_index};

@@ -1,6 +1,6 @@
 use almandine_engine::commands::testing::Fixture;
-use almandine_storage::regex::Extent;
-use almandine_storage::work::Budget;
+use almandine_storage::primitives::regex::Extent;
+use almandine_storage::primitives::work::Budget;
 
 use super::pattern::compile;
 

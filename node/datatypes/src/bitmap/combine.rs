@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
-use almandine_storage::bits::{Operation, combine};
+use almandine_storage::primitives::bits::{Operation, combine};
 use almandine_storage::{Kind, StrRef, Value, ValueRef};
 
 use crate::{Call, CommandResult, work};

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use almandine_catalog::CommandError;
-use almandine_storage::bits::count_ones;
+use almandine_storage::primitives::bits::count_ones;
 
 use super::range::{BitRange, Unit};
 use crate::{Call, CommandResult};

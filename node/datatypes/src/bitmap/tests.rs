@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use almandine_engine::commands::testing::Fixture;
 use almandine_storage::Rng;
-use almandine_storage::bits::{Operation, combine};
+use almandine_storage::primitives::bits::{Operation, combine};
 
 use super::combine::OPERATIONS;
 use super::count::ones_within;

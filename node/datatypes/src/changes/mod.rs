@@ -11,7 +11,7 @@ use almandine_catalog::events::Class;
 use almandine_catalog::stream::{is_removal, spell_removal};
 use almandine_protocol::write_request;
 use almandine_resources::buffers::{Account, MemoryCharge};
-use almandine_storage::rdb::{self, Compression};
+use almandine_storage::formats::rdb::{self, Compression};
 use almandine_storage::{Databases, Db, ExpiredFields, Kind, ValueRef};
 
 pub use self::notification::Notification;

@@ -2,7 +2,7 @@
 
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::number;
-use almandine_storage::zset::LiveZset;
+use almandine_storage::types::zset::LiveZset;
 
 use super::area::{Area, Shape};
 use super::point::Point;

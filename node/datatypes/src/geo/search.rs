@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use almandine_catalog::CommandError;
 use almandine_protocol::Reply;
-use almandine_storage::zset::{LiveZset, ZsetBuilder};
+use almandine_storage::types::zset::{LiveZset, ZsetBuilder};
 use almandine_storage::{Rng, StrRef, Thresholds, Zset};
 
 use super::area::Area;

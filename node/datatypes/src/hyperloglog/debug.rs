@@ -1,7 +1,7 @@
 //! PFDEBUG: inspects and converts the encoding of a HyperLogLog.
 
 use almandine_catalog::CommandError;
-use almandine_storage::hyperloglog::{self, Encoding, Registers, Run};
+use almandine_storage::types::hyperloglog::{self, Encoding, Registers, Run};
 
 use super::{corrupt, make_raw, read};
 use crate::{Call, CommandResult};

@@ -1,5 +1,5 @@
 //! HyperLogLog commands, which estimate cardinality. Values are strings in the format of
-//! `almandine_storage::hyperloglog`.
+//! `almandine_storage::types::hyperloglog`.
 
 mod debug;
 mod entries;
@@ -9,7 +9,7 @@ mod tests;
 
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
-use almandine_storage::hyperloglog::{self, Corrupt, Encoding, Registers};
+use almandine_storage::types::hyperloglog::{self, Corrupt, Encoding, Registers};
 use almandine_storage::{Db, StrRef, StringEncoding};
 
 pub use self::entries::COMMANDS;

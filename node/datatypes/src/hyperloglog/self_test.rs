@@ -2,7 +2,7 @@
 
 use almandine_catalog::CommandError;
 use almandine_storage::Rng;
-use almandine_storage::hyperloglog::{self, Registers};
+use almandine_storage::types::hyperloglog::{self, Registers};
 
 use super::corrupt;
 use crate::{Call, CommandResult};

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use almandine_catalog::{Args, CommandError};
 use almandine_storage::Json;
-use almandine_storage::json::{Edit, Type};
+use almandine_storage::types::json::{Edit, Type};
 
 use super::output::Format;
 use super::typed::{self, Read};

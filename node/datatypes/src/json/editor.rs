@@ -5,7 +5,7 @@
 
 use almandine_catalog::CommandError;
 use almandine_storage::Json;
-use almandine_storage::json::{Edit, Edits, Evaluator, Query};
+use almandine_storage::types::json::{Edit, Edits, Evaluator, Query};
 
 use super::{Call, Plan, evaluator};
 use crate::Changes;

@@ -14,7 +14,7 @@ mod write;
 
 use almandine_catalog::events::Class;
 use almandine_catalog::{CommandError, Flags};
-use almandine_storage::json::{Dialect, Edit, Evaluator, Match, Path};
+use almandine_storage::types::json::{Dialect, Edit, Evaluator, Match, Path};
 use almandine_storage::{Db, Json};
 
 pub use self::entries::COMMANDS;

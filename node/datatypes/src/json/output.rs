@@ -2,7 +2,7 @@
 
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::{Reply, Version};
-use almandine_storage::json::{JsonRef, Number, Query, TEXT_MAX, Type, unquote};
+use almandine_storage::types::json::{JsonRef, Number, Query, TEXT_MAX, Type, unquote};
 
 use super::CommandResult;
 use super::printer::{Printer, Style, TOO_LARGE};

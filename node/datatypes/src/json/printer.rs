@@ -1,7 +1,7 @@
 //! Prints values as JSON text, or measures that text without building it.
 
 use almandine_catalog::CommandError;
-use almandine_storage::json::{JsonRef, Type};
+use almandine_storage::types::json::{JsonRef, Type};
 
 use super::CommandResult;
 

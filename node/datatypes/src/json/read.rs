@@ -5,8 +5,8 @@ use std::collections::HashSet;
 use almandine_catalog::CommandError;
 use almandine_protocol::Version;
 use almandine_storage::Json;
-use almandine_storage::json::{Lookup, Number, Type, Values, quote};
-use almandine_storage::work::ELEMENT;
+use almandine_storage::primitives::work::ELEMENT;
+use almandine_storage::types::json::{Lookup, Number, Type, Values, quote};
 
 use super::output::{Format, Output};
 use super::printer::{Printer, Style};

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use almandine_catalog::CommandError;
 use almandine_protocol::Version;
 use almandine_storage::Json;
-use almandine_storage::json::{Edit, JsonRef, Number, Path, Query, Type};
+use almandine_storage::types::json::{Edit, JsonRef, Number, Path, Query, Type};
 
 use super::editor::Editor;
 use super::typed::{self, Read};

@@ -4,7 +4,7 @@
 //! legacy path they reply with one result: of the first match for a read, of the last suitable one for a write.
 
 use almandine_catalog::CommandError;
-use almandine_storage::json::{Edit, JsonRef, Match, Path, Query, Type};
+use almandine_storage::types::json::{Edit, JsonRef, Match, Path, Query, Type};
 
 use super::editor::Editor;
 use super::output::Output;

@@ -4,8 +4,10 @@ use std::rc::Rc;
 
 use almandine_catalog::events::Class;
 use almandine_catalog::{Args, CommandError};
-use almandine_storage::json::{Edit, Edits, Evaluator, Path, Precision, Query, Target, Type};
-use almandine_storage::work::Budget;
+use almandine_storage::primitives::work::Budget;
+use almandine_storage::types::json::{
+    Edit, Edits, Evaluator, Path, Precision, Query, Target, Type,
+};
 use almandine_storage::{Json, Value};
 
 use super::editor::{Editor, journal_document};

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use almandine_catalog::CommandError;
-use almandine_storage::db::{LabelIndex, Labelled};
-use almandine_storage::time_series::Labels;
-use almandine_storage::work::{Budget, ELEMENT};
+use almandine_storage::keyspace::db::{LabelIndex, Labelled};
+use almandine_storage::primitives::work::{Budget, ELEMENT};
+use almandine_storage::types::time_series::Labels;
 
 use super::ceiling::{CANDIDATE_STEPS, Ceiling, MATCH_STEPS};
 

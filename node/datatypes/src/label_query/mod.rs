@@ -9,9 +9,9 @@ mod parser;
 mod reply;
 
 use almandine_catalog::CommandError;
-use almandine_storage::db::{Labelled, ValueType};
-use almandine_storage::time_series::{Aggregation, Labels, Sample, TimeSeries};
-use almandine_storage::work::{Budget, ELEMENT};
+use almandine_storage::keyspace::db::{Labelled, ValueType};
+use almandine_storage::primitives::work::{Budget, ELEMENT};
+use almandine_storage::types::time_series::{Aggregation, Labels, Sample, TimeSeries};
 use almandine_storage::{Db, Kind, Stored};
 
 pub use self::ceiling::Ceiling;

@@ -1,7 +1,7 @@
 //! The syntax of label queries. As in Redis, unknown words before FILTER are ignored.
 
 use almandine_catalog::CommandError;
-use almandine_storage::time_series::Aggregation;
+use almandine_storage::types::time_series::Aggregation;
 
 use super::filter::Filter;
 use super::{Grouping, Output, Query, Ranges, Shown};

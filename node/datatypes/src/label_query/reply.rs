@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use almandine_catalog::CommandError;
 use almandine_protocol::{Reply, Version};
-use almandine_storage::time_series::{Accumulator, Aggregation, Sample};
+use almandine_storage::types::time_series::{Accumulator, Aggregation, Sample};
 
 use super::{Grouping, Match, Output, Query, Ranges, Shown, rows_of};
 use crate::CommandResult;

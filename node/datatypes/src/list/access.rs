@@ -5,7 +5,7 @@ use std::ops::Range;
 use almandine_catalog::events::Class;
 use almandine_catalog::{CommandError, Flags, KeyFlags, KeySpec};
 use almandine_storage::List;
-use almandine_storage::list::End;
+use almandine_storage::types::list::End;
 
 use super::{FAMILY, delete_if_empty};
 use crate::element::bulk;

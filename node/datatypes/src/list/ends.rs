@@ -2,7 +2,7 @@
 
 use almandine_catalog::{ArgNote, CommandError, Deprecated, Flags, KeyFlags, KeySpec};
 use almandine_storage::List;
-use almandine_storage::list::End;
+use almandine_storage::types::list::End;
 
 use super::{FAMILY, parse_end, record_pop, record_push};
 use crate::element::bulk;

@@ -6,7 +6,7 @@ pub mod search;
 
 use almandine_catalog::events::Class;
 use almandine_catalog::{Acl, Args, CommandError, Group};
-use almandine_storage::list::End;
+use almandine_storage::types::list::End;
 
 use crate::{Call, Command};
 

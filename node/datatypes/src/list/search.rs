@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use almandine_catalog::{Args, CommandError, Flags, KeyFlags, KeySpec};
 use almandine_storage::List;
-use almandine_storage::list::End;
+use almandine_storage::types::list::End;
 
 use super::FAMILY;
 use crate::{Call, Command, CommandResult, Run};

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use almandine_catalog::{Args, CommandError};
 use almandine_storage::PathHash;
-use almandine_storage::work::ELEMENT;
+use almandine_storage::primitives::work::ELEMENT;
 
 use super::read::{write_all, write_values};
 use super::{Call, CommandResult, number, parse_fields};

@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 use almandine_catalog::params::Params;
 use almandine_catalog::{Acl, CommandError, Flags};
 use almandine_protocol::Version;
-use almandine_storage::probabilistic::Chunked;
+use almandine_storage::types::probabilistic::Chunked;
 use almandine_storage::{Bloom, Value};
 
 use super::filter::{

@@ -1,7 +1,7 @@
 //! Count-min sketch commands.
 
 use almandine_catalog::{Acl, Args, CommandError};
-use almandine_storage::probabilistic::{DEPTH_MAX, Grid};
+use almandine_storage::types::probabilistic::{DEPTH_MAX, Grid};
 use almandine_storage::{CountMin, Value};
 
 use super::{

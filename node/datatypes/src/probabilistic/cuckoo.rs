@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use almandine_catalog::params::Params;
 use almandine_catalog::{Acl, Args, CommandError, Flags};
 use almandine_protocol::Version;
-use almandine_storage::probabilistic::{Chunked, CuckooShape, Refusal};
+use almandine_storage::types::probabilistic::{Chunked, CuckooShape, Refusal};
 use almandine_storage::{Cuckoo, Value};
 
 use super::filter::{

@@ -5,7 +5,7 @@
 
 use almandine_catalog::CommandError;
 use almandine_protocol::Reply;
-use almandine_storage::probabilistic::{Chunked, Refusal};
+use almandine_storage::types::probabilistic::{Chunked, Refusal};
 
 use super::changed;
 use crate::Call;

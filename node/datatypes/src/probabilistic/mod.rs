@@ -14,7 +14,7 @@ use almandine_catalog::params::Policy;
 use almandine_catalog::{Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::{Reply, number};
 use almandine_storage::Value;
-use almandine_storage::probabilistic::{Grid, Refusal};
+use almandine_storage::types::probabilistic::{Grid, Refusal};
 
 use crate::{Call, Command, Memory};
 

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use almandine_catalog::{Acl, Args, CommandError};
-use almandine_storage::probabilistic::Quantiles;
+use almandine_storage::types::probabilistic::Quantiles;
 use almandine_storage::{Db, TDigest, Value};
 
 use super::{

@@ -2,7 +2,7 @@
 
 use almandine_catalog::{Acl, CommandError};
 use almandine_protocol::Reply;
-use almandine_storage::probabilistic::{DEPTH_MAX, Grid};
+use almandine_storage::types::probabilistic::{DEPTH_MAX, Grid};
 use almandine_storage::{TopK, Value};
 
 use super::{

@@ -5,7 +5,7 @@ use std::ops::Range;
 use almandine_catalog::CommandError;
 use almandine_protocol::number;
 use almandine_storage::StrRef;
-use almandine_storage::zset::LiveZset;
+use almandine_storage::types::zset::LiveZset;
 
 use crate::Changes;
 

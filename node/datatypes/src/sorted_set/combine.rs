@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 use almandine_catalog::{ArgNote, Args, CommandError, Flags, KeyFlags, KeySpec};
 use almandine_protocol::{Version, number};
 use almandine_storage::Db;
-use almandine_storage::zset::ZsetBuilder;
+use almandine_storage::types::zset::ZsetBuilder;
 
 use super::FAMILY;
 use super::inputs::{Aggregate, Input};

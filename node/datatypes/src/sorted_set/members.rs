@@ -3,7 +3,7 @@
 use almandine_catalog::{CommandError, Flags, KeyFlags, KeySpec};
 use almandine_protocol::Reply;
 use almandine_storage::Zset;
-use almandine_storage::zset::LiveZset;
+use almandine_storage::types::zset::LiveZset;
 
 use super::{FAMILY, record_removal};
 use crate::{Call, Command, CommandResult, Run, scan};

@@ -3,7 +3,7 @@
 use almandine_catalog::{CommandError, Flags, KeyFlags, KeySpec};
 use almandine_protocol::{Reply, Version};
 use almandine_storage::StrRef;
-use almandine_storage::zset::LiveZset;
+use almandine_storage::types::zset::LiveZset;
 
 use super::FAMILY;
 use crate::element::bulk;

@@ -5,7 +5,7 @@ use std::ops::Range;
 use almandine_catalog::events::Class;
 use almandine_catalog::{ArgNote, Args, CommandError, Deprecated, Flags, KeyFlags, KeySpec};
 use almandine_protocol::Version;
-use almandine_storage::zset::{LiveIter, LiveZset, ZsetBuilder};
+use almandine_storage::types::zset::{LiveIter, LiveZset, ZsetBuilder};
 use almandine_storage::{Kind, Value, Zset};
 
 use super::FAMILY;

@@ -1,7 +1,7 @@
 //! XADD and the commands that set stream metadata: XSETID, XIDMPRECORD and XCFGSET.
 
 use almandine_catalog::{ArgNote, Args, CommandError, Flags, KeyFlags, KeySpec, events::Class};
-use almandine_storage::stream::{Id, Producers};
+use almandine_storage::types::stream::{Id, Producers};
 use almandine_storage::{Stream, ValueRef};
 use sha1_smol::Sha1;
 use tracing::{info, warn};

@@ -3,7 +3,7 @@
 use almandine_catalog::{Args, CommandError, Flags, KeyFlags, KeySpec};
 use almandine_protocol::Reply;
 use almandine_storage::Stream;
-use almandine_storage::stream::{ConsumerId, Id, Pending};
+use almandine_storage::types::stream::{ConsumerId, Id, Pending};
 
 use super::propagation::{CreatesPending, Deliveries, GroupConsumer};
 use super::{FAMILY, entries, ids, no_such_key_or_group, seen_ms, stream_with_group};

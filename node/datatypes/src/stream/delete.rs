@@ -2,7 +2,7 @@
 
 use almandine_catalog::{Args, CommandError, Flags, KeyFlags, KeySpec, events::Class};
 use almandine_storage::Stream;
-use almandine_storage::stream::{Id, References};
+use almandine_storage::types::stream::{Id, References};
 
 use super::trim::references_at;
 use super::{FAMILY, ids};

@@ -2,7 +2,7 @@
 
 use almandine_protocol::Reply;
 use almandine_protocol::number::Itoa;
-use almandine_storage::stream::{Entry, Id};
+use almandine_storage::types::stream::{Entry, Id};
 
 use crate::element;
 

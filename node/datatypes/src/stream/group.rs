@@ -3,7 +3,7 @@
 use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Acl, Args, CommandError, Flags, KeyFlags, KeySpec};
 use almandine_storage::Stream;
-use almandine_storage::stream::{self, Id};
+use almandine_storage::types::stream::{self, Id};
 
 use super::{FAMILY, ids, metadata_changed, no_such_group, seen_ms};
 use crate::{Call, Command, CommandResult, Run, help};

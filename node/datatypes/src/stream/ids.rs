@@ -2,7 +2,7 @@
 
 use almandine_catalog::CommandError;
 use almandine_protocol::{before_nul, number};
-use almandine_storage::stream::Id;
+use almandine_storage::types::stream::Id;
 
 pub(super) const INVALID: CommandError =
     CommandError::new("ERR Invalid stream ID specified as stream command argument");

@@ -5,8 +5,8 @@ use almandine_catalog::params::RedisVersion;
 use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::{Reply, Reserved};
 use almandine_storage::Stream;
-use almandine_storage::list::End;
-use almandine_storage::stream::{self, Consumer, Id};
+use almandine_storage::types::list::End;
+use almandine_storage::types::stream::{self, Consumer, Id};
 
 use super::{entries, no_such_group};
 use crate::{Call, Command, CommandResult, Run, help};

@@ -3,7 +3,7 @@
 use almandine_catalog::{ArgNote, Args, CommandError, Flags, KeyFlags, KeySpec};
 use almandine_protocol::Reply;
 use almandine_storage::Stream;
-use almandine_storage::stream::{self, Id};
+use almandine_storage::types::stream::{self, Id};
 
 use super::{FAMILY, entries, ids, no_such_key_or_group, stream_with_group};
 use crate::{Call, Command, CommandResult, Run};

@@ -1,7 +1,7 @@
 //! Propagates consumer group changes to replicas and the AOF as deterministic commands instead of the original
 //! requests.
 
-use almandine_storage::stream::Id;
+use almandine_storage::types::stream::Id;
 
 use crate::Call;
 

@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 use almandine_catalog::{Args, CommandError, Flags, KeyFlags, KeySpec};
 use almandine_protocol::Reply;
 use almandine_storage::Stream;
-use almandine_storage::list::End;
-use almandine_storage::stream::{Entry, Id};
+use almandine_storage::types::list::End;
+use almandine_storage::types::stream::{Entry, Id};
 
 use super::{FAMILY, entries, ids};
 use crate::{Call, Command, CommandResult, Run};

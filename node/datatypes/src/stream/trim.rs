@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use almandine_catalog::{ArgNote, Args, CommandError, Flags, KeyFlags, KeySpec, events::Class};
-use almandine_storage::stream::{Bound, Id, References, Trim, Trimmed};
+use almandine_storage::types::stream::{Bound, Id, References, Trim, Trimmed};
 use almandine_storage::{Stream, ValueRef};
 
 use super::FAMILY;

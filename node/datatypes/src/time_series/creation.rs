@@ -2,7 +2,7 @@
 
 use almandine_catalog::CommandError;
 use almandine_catalog::params::AutomaticRule;
-use almandine_storage::time_series::{Rule, Settings};
+use almandine_storage::types::time_series::{Rule, Settings};
 use almandine_storage::{TimeSeries, Value};
 
 use super::links::share_slot;

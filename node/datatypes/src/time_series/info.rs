@@ -2,7 +2,7 @@
 
 use almandine_protocol::{Reply, Version};
 use almandine_storage::TimeSeries;
-use almandine_storage::time_series::{Chunk, Rule, TIME_MAX};
+use almandine_storage::types::time_series::{Chunk, Rule, TIME_MAX};
 
 use super::options::encoding_name;
 use super::{existing, links, write_labels};

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use almandine_catalog::CommandError;
 use almandine_protocol::Reply;
 use almandine_storage::TimeSeries;
-use almandine_storage::work::ELEMENT;
+use almandine_storage::primitives::work::ELEMENT;
 
 use super::query::Query;
 use super::{RangeOptions, Rows, existing, links, parse_time, write_value};

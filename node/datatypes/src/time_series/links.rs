@@ -2,7 +2,7 @@
 
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
-use almandine_storage::time_series::{Aggregation, Buckets, Effects, Rule, Sample, Update};
+use almandine_storage::types::time_series::{Aggregation, Buckets, Effects, Rule, Sample, Update};
 use almandine_storage::{Db, TimeSeries, ValueRef};
 
 use super::options::Words;

@@ -14,7 +14,7 @@ mod write;
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_protocol::{Reply, Version, number};
-use almandine_storage::time_series::{Labels, Sample, format_value};
+use almandine_storage::types::time_series::{Labels, Sample, format_value};
 use almandine_storage::{TimeSeries, WrongType};
 
 pub use self::entries::COMMANDS;

@@ -4,7 +4,7 @@ use almandine_catalog::CommandError;
 use almandine_catalog::params::Params;
 use almandine_protocol::number;
 use almandine_storage::TimeSeries;
-use almandine_storage::time_series::{DuplicatePolicy, Labels, Settings};
+use almandine_storage::types::time_series::{DuplicatePolicy, Labels, Settings};
 
 use crate::Call;
 

@@ -3,8 +3,8 @@
 use almandine_catalog::CommandError;
 use almandine_protocol::Reply;
 use almandine_storage::TimeSeries;
-use almandine_storage::time_series::{Accumulator, Aggregation, Sample, TIME_MAX};
-use almandine_storage::work::{Budget, ELEMENT};
+use almandine_storage::primitives::work::{Budget, ELEMENT};
+use almandine_storage::types::time_series::{Accumulator, Aggregation, Sample, TIME_MAX};
 
 use super::range_options::Grouping;
 use super::{RangeOptions, write_value};

@@ -2,7 +2,7 @@
 
 use almandine_catalog::CommandError;
 use almandine_protocol::number;
-use almandine_storage::time_series::{Aggregation, Buckets, TIME_MAX};
+use almandine_storage::types::time_series::{Aggregation, Buckets, TIME_MAX};
 
 use super::options::Words;
 use super::parse_time;

@@ -2,7 +2,7 @@
 
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;
-use almandine_storage::time_series::TIME_MAX;
+use almandine_storage::types::time_series::TIME_MAX;
 use almandine_storage::{Db, TimeSeries};
 
 use super::{

@@ -2,7 +2,7 @@
 
 use almandine_catalog::CommandError;
 use almandine_protocol::number;
-use almandine_storage::time_series::{DuplicatePolicy, Effects, Refusal, Sample, Settings};
+use almandine_storage::types::time_series::{DuplicatePolicy, Effects, Refusal, Sample, Settings};
 use almandine_storage::{Kind, TimeSeries};
 
 use super::creation::{insert, insert_with_rules};

@@ -8,7 +8,7 @@ mod write;
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::number;
 use almandine_storage::VectorSet;
-use almandine_storage::vector::DIMENSIONS_MAX;
+use almandine_storage::types::vector::DIMENSIONS_MAX;
 
 pub use self::entries::COMMANDS;
 use crate::{Call, CommandResult};

@@ -3,7 +3,7 @@
 use almandine_catalog::CommandError;
 use almandine_protocol::number;
 use almandine_storage::VectorSet;
-use almandine_storage::vector::Quantization;
+use almandine_storage::types::vector::Quantization;
 
 use super::{Call, CommandResult, similarity};
 use crate::random;

@@ -2,7 +2,7 @@
 
 use almandine_catalog::{Args, CommandError};
 use almandine_storage::VectorSet;
-use almandine_storage::vector::{LINKS, MATRIX_MAX, Quantization, Shape};
+use almandine_storage::types::vector::{LINKS, MATRIX_MAX, Quantization, Shape};
 
 use super::{
     BAD_VECTOR, Call, CommandResult, count, vector, wrong_dimensions, wrong_input_dimensions,

@@ -14,7 +14,7 @@ use almandine_forwarding::state::SubscriptionChange;
 pub use almandine_forwarding::state::{FieldSets, ReplyMode, TrackingMode};
 use almandine_journal::replication::{ReplconfOptions, SyncRequest};
 use almandine_protocol::Version;
-use almandine_storage::tier::{PartReads, Reads};
+use almandine_storage::keyspace::tier::{PartReads, Reads};
 use almandine_token::Check;
 
 use crate::clients::Client;

@@ -6,7 +6,7 @@ use almandine_acl::file;
 use almandine_catalog::params::{Change, Param, Params, TABLE, rewrite as conf};
 use almandine_catalog::{Args, CommandError};
 use almandine_datatypes::work;
-use almandine_storage::glob::Glob;
+use almandine_storage::primitives::glob::Glob;
 
 use super::{CommandResult, NodeCall, settings};
 use crate::commands::table;

@@ -14,7 +14,7 @@
 use almandine_catalog::CommandError;
 use almandine_catalog::Flags;
 use almandine_protocol::Reply;
-use almandine_storage::tier::{PartError, Unreadable};
+use almandine_storage::keyspace::tier::{PartError, Unreadable};
 
 pub mod acl;
 pub mod call;

@@ -6,7 +6,7 @@ use almandine_catalog::{Cause, Channels, CommandError, Flags, Group, KeyFlags, K
 use almandine_cluster::frame::Publish;
 use almandine_forwarding::state::{Subscription, SubscriptionChange};
 use almandine_protocol::Reply;
-use almandine_storage::glob::{Glob, NameFilter};
+use almandine_storage::primitives::glob::{Glob, NameFilter};
 
 use super::{Command, CommandResult, NodeCall, Run};
 use crate::clients::session::ReplyMode;

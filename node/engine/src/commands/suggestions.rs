@@ -5,7 +5,7 @@ use almandine_cluster::version::Feature;
 use almandine_datatypes::work;
 use almandine_protocol::number;
 use almandine_storage::Suggestions;
-use almandine_storage::suggestions::{Completion, Matching, Suggestion, Update};
+use almandine_storage::types::suggestions::{Completion, Matching, Suggestion, Update};
 
 use super::features::require_feature;
 use super::{Call, Command, CommandResult, Run};

@@ -6,7 +6,7 @@ use almandine_datatypes::time_series;
 use almandine_datatypes::work::check_overflow;
 use almandine_protocol::Reply;
 use almandine_storage::Kind;
-use almandine_storage::tier::Reads;
+use almandine_storage::keyspace::tier::Reads;
 
 use super::audit::{self, Stage};
 use super::busy_keys::must_wait_for_keys;

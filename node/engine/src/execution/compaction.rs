@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use almandine_platform::process::resident_memory;
 use almandine_storage::CompactionPass;
-use almandine_storage::compaction::{CompactInSteps, Compactor, Cursor};
+use almandine_storage::primitives::compaction::{CompactInSteps, Compactor, Cursor};
 
 use super::Core;
 use crate::process::memory;

@@ -8,7 +8,7 @@ use almandine_acl::Context;
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::{Args, Cause, CommandError, CommandId, Flags, OwnedRequest, Traits};
 use almandine_protocol::Reply;
-use almandine_storage::tier::Reads;
+use almandine_storage::keyspace::tier::Reads;
 
 use super::Caller;
 use super::admission::{Refusal, Request, Restrictions};

@@ -6,7 +6,7 @@ use almandine_catalog::params::Params;
 use almandine_catalog::{Args, CommandError, Flags};
 use almandine_datatypes::cursor::Cursors;
 use almandine_protocol::{Reply, peek_argument};
-use almandine_storage::tier::PartReads;
+use almandine_storage::keyspace::tier::PartReads;
 use almandine_storage::{Cause, Databases, Kind, LazyCauses, Rng, Thresholds};
 
 use super::prefetch::likely_key;

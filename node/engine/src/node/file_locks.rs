@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::{error, fmt};
 
 use almandine_catalog::params::Params;
-use almandine_storage::disk::spare;
+use almandine_storage::formats::disk::spare;
 use parking_lot::Mutex;
 use tracing::warn;
 

@@ -29,7 +29,7 @@ use almandine_cluster::frame::Publish;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::slot::Slot;
 use almandine_cluster::topology::NodeLabel;
-use almandine_storage::compaction::IsSparse;
+use almandine_storage::primitives::compaction::IsSparse;
 use almandine_storage::{Databases, Layout, Rng, SlotOf};
 use almandine_tls::Tls;
 use almandine_token::Verifier;

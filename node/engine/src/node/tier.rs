@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use almandine_storage::Databases;
-use almandine_storage::tier::{Operations, Overflow, Spill, Tier};
+use almandine_storage::keyspace::tier::{Operations, Overflow, Spill, Tier};
 
 use super::Node;
 

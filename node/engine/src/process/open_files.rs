@@ -5,7 +5,7 @@ use std::io;
 
 use almandine_catalog::params::Params;
 use almandine_platform::process::raise_file_limit;
-use almandine_storage::disk::spare;
+use almandine_storage::formats::disk::spare;
 
 /// Maximum number of concurrent HTTP connections.
 pub const HTTP_CONNECTIONS_MAX: usize = 64;

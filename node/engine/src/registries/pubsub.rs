@@ -6,7 +6,7 @@ use std::sync::Arc;
 use almandine_acl::User;
 use almandine_catalog::channels::Kind;
 use almandine_protocol::{Reply, Version};
-use almandine_storage::glob::Glob;
+use almandine_storage::primitives::glob::Glob;
 
 use super::ENTRY_MEMORY;
 use crate::clients::{Client, Payload};

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use almandine_storage::vector::Search;
+use almandine_storage::types::vector::Search;
 
 /// A round-robin queue of suspended searches.
 #[derive(Debug, Default)]

@@ -1,7 +1,7 @@
 //! Wake-up conditions of blocked clients.
 
 use almandine_storage::Kind;
-use almandine_storage::stream::Id;
+use almandine_storage::types::stream::Id;
 
 /// What a blocked client waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use almandine_catalog::params::Params;
 use almandine_protocol::{Value, write_request};
 use almandine_storage::Rng;
-use almandine_storage::aof::BaseFormat;
+use almandine_storage::formats::aof::BaseFormat;
 
 use crate::generator::pick;
 use crate::node::{Scratch, TestNode};

@@ -21,9 +21,10 @@ use almandine_engine::node::Node;
 use almandine_engine::node::effects::Effect;
 use almandine_engine::process::moment::Moment;
 use almandine_protocol::{Batch, Limits, Parser, Value, decode, write_request};
-use almandine_storage::aof::{BaseFormat, RequestEncoder};
-use almandine_storage::tier::{Size, Tier};
-use almandine_storage::{AnyKey, StoredKey, ValueRef, digest};
+use almandine_storage::formats::aof::{BaseFormat, RequestEncoder};
+use almandine_storage::keyspace::digest;
+use almandine_storage::keyspace::tier::{Size, Tier};
+use almandine_storage::{AnyKey, StoredKey, ValueRef};
 
 use crate::generator::Request;
 

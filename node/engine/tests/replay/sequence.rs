@@ -7,7 +7,7 @@ use almandine_catalog::{Flags, OwnedRequest};
 use almandine_engine::commands::{Command, table};
 use almandine_protocol::Value;
 use almandine_storage::Rng;
-use almandine_storage::aof::BaseFormat;
+use almandine_storage::formats::aof::BaseFormat;
 
 use crate::cluster::STRAY_KEY;
 use crate::generator::{Generator, Request, Rules, pick};

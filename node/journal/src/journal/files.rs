@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use almandine_platform::fs::read_exact_at;
-use almandine_storage::disk::spare;
+use almandine_storage::formats::disk::spare;
 use parking_lot::Mutex;
 
 use super::{Checkpoint, Id, Journal};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use almandine_search::Catalog;
-use almandine_storage::rdb::RdbBuilder;
-use almandine_storage::rdb::search;
-use almandine_storage::rdb::{Batch, Dropped, Entry, Item};
+use almandine_storage::formats::rdb::RdbBuilder;
+use almandine_storage::formats::rdb::search;
+use almandine_storage::formats::rdb::{Batch, Dropped, Entry, Item};
 use almandine_storage::{Databases, Db};
 use tracing::{info, warn};
 

@@ -29,7 +29,7 @@ use std::task::Waker;
 use almandine_catalog::params::{AofDurability, JournalLimits};
 pub use almandine_cluster::history::{History, Id};
 pub use almandine_datatypes::{Changes, Origin};
-use almandine_storage::aof::StartPosition;
+use almandine_storage::formats::aof::StartPosition;
 
 pub use acks::{ReplyStatus, WriteBarrier};
 use almandine_resources::buffers::Account;

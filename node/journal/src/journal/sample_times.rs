@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use almandine_catalog::params::Params;
-use almandine_storage::disk::spare;
+use almandine_storage::formats::disk::spare;
 use tracing::error;
 
 use super::Journal;

@@ -20,7 +20,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use almandine_catalog::stream::{Next, RequestSplitter};
-use almandine_storage::disk::sync_parent;
+use almandine_storage::formats::disk::sync_parent;
 
 pub use self::affected::AffectedKeys;
 pub use self::states::States;

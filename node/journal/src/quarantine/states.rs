@@ -5,10 +5,10 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::PathBuf;
 
 use almandine_protocol::write_request;
-use almandine_storage::aof::RequestEncoder;
-use almandine_storage::disk::{Disk, RealDisk, sync_parent};
-use almandine_storage::rdb::{self, Compression, Family};
-use almandine_storage::tier::Cold;
+use almandine_storage::formats::aof::RequestEncoder;
+use almandine_storage::formats::disk::{Disk, RealDisk, sync_parent};
+use almandine_storage::formats::rdb::{self, Compression, Family};
+use almandine_storage::keyspace::tier::Cold;
 
 use super::{PendingFile, Quarantine, QuarantineFile};
 use crate::journal::History;

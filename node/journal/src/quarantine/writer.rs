@@ -11,8 +11,8 @@ use almandine_catalog::stream::{ABORT_TAG, Next, RequestSplitter, entry_id_posit
 use almandine_catalog::{Args, OwnedRequest};
 use almandine_cluster::site::TRIM_TAG;
 use almandine_protocol::write_request;
-use almandine_storage::aof::RequestEncoder;
-use almandine_storage::disk::{Disk, RealDisk, sync_parent};
+use almandine_storage::formats::aof::RequestEncoder;
+use almandine_storage::formats::disk::{Disk, RealDisk, sync_parent};
 
 use super::{AffectedKeys, DivergentRange, FileFormat, Quarantine, QuarantineFile};
 use crate::journal::Checkpoint;

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
 
 use almandine_cluster::id::NodeId;
-use almandine_storage::rdb::Family;
+use almandine_storage::formats::rdb::Family;
 
 use crate::journal::Id;
 

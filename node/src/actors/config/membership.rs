@@ -15,8 +15,8 @@ use almandine_cluster::topology::{Kind, Layout, Settings};
 use almandine_cluster::version::ClusterVersion;
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::cluster::announced;
-use almandine_storage::disk;
-use almandine_storage::meta_store::{self, MetaStore};
+use almandine_storage::formats::disk;
+use almandine_storage::formats::meta_store::{self, MetaStore};
 use tracing::{info, warn};
 
 use super::removed_file::{FileState, OnRemovedFile, is_missing, receipt};

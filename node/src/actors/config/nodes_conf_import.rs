@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use almandine_cluster::nodes_conf::{self, NodesConf, ParsedFile};
-use almandine_storage::disk::replace_file;
+use almandine_storage::formats::disk::replace_file;
 use tracing::info;
 
 /// Maximum file size. It must fit in a bus frame; a file with a thousand nodes is about 200 KB.

@@ -30,7 +30,7 @@ use almandine_engine::clients::{Client, Identity};
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
 use almandine_platform::net::{self, OwnedSocket, UnixListener, register_listener, socket_id};
-use almandine_storage::disk::spare::{self, is_out_of_files};
+use almandine_storage::formats::disk::spare::{self, is_out_of_files};
 use socket2::{Socket as RawSocket, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 use tracing::{info, warn};

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use almandine_platform::net::socket_id;
-use almandine_storage::disk::spare;
+use almandine_storage::formats::disk::spare;
 use tokio::net::{TcpListener, TcpStream};
 use tracing::warn;
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use actix::Message;
-use almandine_storage::meta_store::Change;
+use almandine_storage::formats::meta_store::Change;
 
 /// The key under which [`Export::receipt`] is stored. Earlier releases ignore it.
 pub const RECEIPT_KEY: &[u8] = b"x";

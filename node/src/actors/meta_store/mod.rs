@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 use std::{mem, slice};
 
 use actix::{Actor, AsyncContext, Context, Handler, Message, Recipient};
-use almandine_storage::disk::replace_file;
-use almandine_storage::meta_store::{Change, MetaStore, MetaStoreError};
+use almandine_storage::formats::disk::replace_file;
+use almandine_storage::formats::meta_store::{Change, MetaStore, MetaStoreError};
 use tracing::{error, warn};
 
 use self::messages::{Commit, Export, Persisted, RECEIPT_KEY};

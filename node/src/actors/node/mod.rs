@@ -24,7 +24,7 @@ use almandine_engine::journal::History;
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::ShutdownParams;
 use almandine_engine::process::moment::steady_ms;
-use almandine_storage::aof::{Coverage, IdSpan, Manifest};
+use almandine_storage::formats::aof::{Coverage, IdSpan, Manifest};
 use tracing::{error, info, warn};
 
 use self::effects::Addresses;

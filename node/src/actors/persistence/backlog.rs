@@ -8,7 +8,7 @@ use std::io::{self};
 
 use almandine_engine::journal::Id;
 use almandine_engine::node::Node;
-use almandine_storage::disk::replace_file;
+use almandine_storage::formats::disk::replace_file;
 
 fn path(node: &Node) -> String {
     format!("{}.backlog", node.params().dbfilename)

@@ -17,8 +17,8 @@ use almandine_engine::node::Node;
 use almandine_engine::node::file_locks::{BACKUP_AOF_NAME, DataFile};
 use almandine_engine::node::persistence::{Backup, Stage};
 use almandine_engine::process::moment::now_ms;
-use almandine_storage::aof::{LogError, Manifest, StartPosition};
-use almandine_storage::disk::{Disk, DiskDir, DiskFile, RealDisk};
+use almandine_storage::formats::aof::{LogError, Manifest, StartPosition};
+use almandine_storage::formats::disk::{Disk, DiskDir, DiskFile, RealDisk};
 use tracing::{error, info, warn};
 
 use super::machine::{Machine, Reason, rewrite_reason};

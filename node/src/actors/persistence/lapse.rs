@@ -3,8 +3,8 @@
 use std::path::{self, PathBuf};
 
 use almandine_catalog::params::Params;
-use almandine_storage::aof::{Coverage, Log};
-use almandine_storage::disk::RealDisk;
+use almandine_storage::formats::aof::{Coverage, Log};
+use almandine_storage::formats::disk::RealDisk;
 use tracing::warn;
 
 use super::source_text;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use almandine_catalog::params::Params;
 use almandine_engine::quarantine::Quarantine;
-use almandine_storage::aof::{is_temporary_base, is_unlisted_increment};
+use almandine_storage::formats::aof::{is_temporary_base, is_unlisted_increment};
 use tracing::{info, warn};
 
 /// Removes the leftovers of the files whose locks the node took at startup.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use almandine_catalog::params::Params;
 use almandine_engine::node::persistence::{Job, State};
-use almandine_storage::aof::BaseFormat;
+use almandine_storage::formats::aof::BaseFormat;
 
 use super::aof_state::{AofPurpose, AofState};
 use super::lapse::Lapse;
@@ -366,7 +366,7 @@ fn is_backing_off(rewrite: &Job, now: Instant) -> bool {
 #[cfg(test)]
 mod tests {
     use almandine_engine::node::persistence::PersistenceStatus;
-    use almandine_storage::aof::StartPosition;
+    use almandine_storage::formats::aof::StartPosition;
 
     use super::*;
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use actix::{Message, Recipient};
 use almandine_engine::node::effects::{EmptySnapshot, PersistenceRequest};
-use almandine_storage::aof::{LogError, StartPosition};
+use almandine_storage::formats::aof::{LogError, StartPosition};
 
 use crate::actors::shard::messages::Undone;
 

@@ -50,8 +50,8 @@ use almandine_engine::journal::AofChunk;
 use almandine_engine::node::persistence::AofStatus;
 use almandine_engine::node::{Node, PersistenceFailure};
 use almandine_platform::process;
-use almandine_storage::aof::{Log, LogError, Rewrite};
-use almandine_storage::disk::{Disk, RealDisk};
+use almandine_storage::formats::aof::{Log, LogError, Rewrite};
+use almandine_storage::formats::disk::{Disk, RealDisk};
 use tracing::{error, info, warn};
 
 use self::aof_state::AofState;

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use almandine_engine::execution::loader::Recovered;
 use almandine_engine::node::Node;
-use almandine_storage::aof::{Coverage, Log, LogError, StartPosition};
-use almandine_storage::disk::RealDisk;
+use almandine_storage::formats::aof::{Coverage, Log, LogError, StartPosition};
+use almandine_storage::formats::disk::RealDisk;
 
 use super::aof_state::AofState;
 use super::lapse::Lapse;

@@ -7,8 +7,8 @@ use std::time::Instant;
 use actix::{Context, Handler};
 use almandine_engine::node::PersistenceFailure;
 use almandine_platform::fs::no_space;
-use almandine_storage::aof::Log;
-use almandine_storage::disk::{Disk, RealDisk};
+use almandine_storage::formats::aof::Log;
+use almandine_storage::formats::disk::{Disk, RealDisk};
 use tracing::{error, warn};
 
 use super::machine::may_rewrite;

@@ -6,9 +6,9 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use actix::{Context, Handler};
 use almandine_engine::journal::{AofSegment, History};
 use almandine_engine::node::Node;
-use almandine_storage::aof::{IdSpan, Log, LogError};
-use almandine_storage::disk::spare::is_out_of_files;
-use almandine_storage::disk::{Disk, RealDisk};
+use almandine_storage::formats::aof::{IdSpan, Log, LogError};
+use almandine_storage::formats::disk::spare::is_out_of_files;
+use almandine_storage::formats::disk::{Disk, RealDisk};
 use tracing::warn;
 
 use super::machine::Machine;

@@ -12,8 +12,10 @@ use std::path::{Path, PathBuf};
 use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::node::PersistenceFailure;
 use almandine_engine::node::file_locks::{BACKUP_AOF_NAME, DataFile};
-use almandine_storage::aof::{BaseFormat, Log, LogError, Rewrite, StartPosition, temporary_base};
-use almandine_storage::disk::{Disk, RealDisk};
+use almandine_storage::formats::aof::{
+    BaseFormat, Log, LogError, Rewrite, StartPosition, temporary_base,
+};
+use almandine_storage::formats::disk::{Disk, RealDisk};
 use tracing::{error, info, warn};
 
 use super::aof_state::AofPurpose;

@@ -10,8 +10,8 @@ use almandine_engine::node::PersistenceFailure;
 use almandine_engine::node::effects::PersistenceRequest;
 use almandine_engine::node::persistence::State;
 use almandine_engine::process::moment::now_ms;
-use almandine_storage::aof::Log;
-use almandine_storage::disk::{Disk, RealDisk};
+use almandine_storage::formats::aof::Log;
+use almandine_storage::formats::disk::{Disk, RealDisk};
 use tracing::{error, info};
 
 use super::machine::{Facts, Reason, Running};

@@ -15,7 +15,7 @@ use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::EmptySnapshot;
 use almandine_engine::node::file_locks::DataFile;
-use almandine_storage::disk::{Disk, DiskDir, DiskFile, RealDisk, parent};
+use almandine_storage::formats::disk::{Disk, DiskDir, DiskFile, RealDisk, parent};
 use tracing::warn;
 
 use super::messages::{EmptySnapshotWritten, SnapshotWritten};

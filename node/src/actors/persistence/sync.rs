@@ -6,7 +6,7 @@
 use std::fs::File;
 
 use actix::{Actor, Context, Handler, Message, Recipient};
-use almandine_storage::aof::Syncer;
+use almandine_storage::formats::aof::Syncer;
 
 use super::Persistence;
 use super::messages::Synced;

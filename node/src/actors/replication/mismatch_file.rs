@@ -15,7 +15,7 @@ use almandine_engine::node::Node;
 use almandine_engine::node::alarm::Alarm;
 use almandine_engine::quarantine::{FileFormat, Quarantine, QuarantineFile};
 use almandine_engine::replication::verification::{Cause, Healed, Mismatch};
-use almandine_storage::disk::sync_parent;
+use almandine_storage::formats::disk::sync_parent;
 use tokio::sync::Notify;
 use tracing::{error, warn};
 

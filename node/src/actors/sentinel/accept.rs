@@ -15,7 +15,7 @@ use std::time::Duration;
 use almandine_engine::clients::Identity;
 use almandine_engine::node::Node;
 use almandine_sentinel::Port;
-use almandine_storage::disk::spare;
+use almandine_storage::formats::disk::spare;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;

@@ -21,7 +21,7 @@ use almandine_engine::report::diagnosis::Diagnosis;
 use almandine_engine::report::{CommandThreadReport, Detail};
 pub use almandine_link::attempt::Preserved;
 use almandine_protocol::Batch;
-use almandine_storage::tier::Unreadable;
+use almandine_storage::keyspace::tier::Unreadable;
 
 /// The batches that one worker's connections have posted during an event loop iteration.
 #[derive(Debug, Message)]

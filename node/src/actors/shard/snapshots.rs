@@ -19,7 +19,7 @@ use almandine_engine::execution::snapshot::{Purpose, Slice};
 use almandine_engine::process::buffers::{Account, MemoryCharge};
 use almandine_engine::process::moment::Moment;
 use almandine_engine::process::scheduler::{Priority, Work};
-use almandine_storage::tier::Unreadable;
+use almandine_storage::keyspace::tier::Unreadable;
 
 use super::ShardActor;
 use super::messages::{

@@ -6,7 +6,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use actix::{Actor, Addr, Handler, Message, Recipient, SyncArbiter, SyncContext};
-use almandine_storage::tier::{Block, Read, Tier};
+use almandine_storage::keyspace::tier::{Block, Read, Tier};
 use tracing::{debug, error, info};
 
 use crate::actors::exit_guard::{Child, ChildExited, ExitGuard};

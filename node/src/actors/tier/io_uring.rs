@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Addr;
-use almandine_storage::tier::{Buffer, Read};
+use almandine_storage::keyspace::tier::{Buffer, Read};
 use io_uring::{IoUring, opcode, types};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use actix::{Actor, Addr, Arbiter, AsyncContext, Context, Handler, Message, Recipient, WrapFuture};
 use almandine_engine::process::open_files::TIER_READERS;
-use almandine_storage::tier::{Block, Driver, Read, Tier};
+use almandine_storage::keyspace::tier::{Block, Driver, Read, Tier};
 use tracing::{error, info, warn};
 
 use self::blocking::{Maintain, ReadRecord, ReaderActor, WriteBlock, WriterActor};

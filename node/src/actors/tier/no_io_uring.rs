@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use actix::Addr;
-use almandine_storage::tier::Read;
+use almandine_storage::keyspace::tier::Read;
 
 use super::blocking::ReaderActor;
 

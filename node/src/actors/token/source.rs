@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use almandine_catalog::params::{Params, sha256_hex, text};
-use almandine_storage::disk::replace_file;
+use almandine_storage::formats::disk::replace_file;
 use almandine_token::{KeySet, keys_url};
 use reqwest::{Certificate, Client};
 use tokio::time::timeout;

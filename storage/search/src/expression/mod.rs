@@ -7,7 +7,7 @@ mod parse;
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-use almandine_storage::work::Budget;
+use almandine_storage::primitives::work::Budget;
 
 use self::functions::Function;
 use crate::error::{Result, error};

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::task::{Context, Poll, Waker};
 
 use almandine_storage::Db;
-use almandine_storage::tier::{Reads, Window};
+use almandine_storage::keyspace::tier::{Reads, Window};
 
 /// Keys whose values are requested together.
 pub(super) const BATCH: usize = 128;

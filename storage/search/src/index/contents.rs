@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use almandine_storage::compaction::{Compact, CompactInSteps, Compactor, Cursor};
+use almandine_storage::primitives::compaction::{Compact, CompactInSteps, Compactor, Cursor};
 
 use super::dictionary::Dictionary;
 use super::field::{FieldIndex, Values};

@@ -2,8 +2,8 @@
 
 use std::hash::BuildHasher;
 
-use almandine_storage::compaction::{Compact, CompactInSteps, Compactor, Cursor};
-use almandine_storage::vector::Rows;
+use almandine_storage::primitives::compaction::{Compact, CompactInSteps, Compactor, Cursor};
+use almandine_storage::types::vector::Rows;
 use foldhash::quality::RandomState;
 use hashbrown::HashTable;
 use roaring::RoaringBitmap;

@@ -1,6 +1,6 @@
 //! The index of one field.
 
-use almandine_storage::tree::Tree;
+use almandine_storage::primitives::tree::Tree;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::record;

@@ -1,6 +1,6 @@
 //! Sets of document numbers. Most terms occur in few documents, for which a bitmap is too large.
 
-use almandine_storage::compaction::{Compact, Compactor};
+use almandine_storage::primitives::compaction::{Compact, Compactor};
 use roaring::RoaringBitmap;
 
 use crate::id::{DocId, DocSet, Id};

@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use std::rc::{Rc, Weak};
 use std::task::{Poll, Waker, ready};
 
-use almandine_storage::tier::Reads;
+use almandine_storage::keyspace::tier::Reads;
 use almandine_storage::{Db, Stored};
 
 use self::backlog::Backlog;

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use almandine_storage::compaction::{CompactInSteps, Compactor, Cursor};
-use almandine_storage::tree::Tree;
+use almandine_storage::primitives::compaction::{CompactInSteps, Compactor, Cursor};
+use almandine_storage::primitives::tree::Tree;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::dictionary::Dictionary;

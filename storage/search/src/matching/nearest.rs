@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use almandine_storage::vector::{Neighbour, WalkStep};
+use almandine_storage::types::vector::{Neighbour, WalkStep};
 
 use super::Reader;
 use crate::error::Result;

@@ -5,8 +5,9 @@ use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::task::{Poll, ready};
 
-use almandine_storage::tier::{Reads, Window};
-use almandine_storage::{Db, Stored, prefetch};
+use almandine_storage::keyspace::tier::{Reads, Window};
+use almandine_storage::primitives::prefetch;
+use almandine_storage::{Db, Stored};
 
 use crate::error::{Error, Result, shown};
 use crate::id::{DocId, DocSet, FieldId, TermId};

@@ -1,6 +1,6 @@
 //! The arguments of FT.HYBRID.
 
-use almandine_storage::vector::Metric;
+use almandine_storage::types::vector::Metric;
 
 use super::columns::{Columns, Origin};
 use super::steps::{self, Clause};

@@ -11,7 +11,7 @@ pub(crate) mod tests;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use almandine_storage::vector::Probe;
+use almandine_storage::types::vector::Probe;
 
 pub(crate) use self::clauses::range;
 pub(crate) use self::pattern::{Analysis, Pattern};

@@ -191,7 +191,7 @@ fn wildcards_agree_with_key_patterns_on_ascii() {
         let term = soup(&mut rng, r"a a b * \").replace(' ', "") + "a";
         assert_eq!(
             Pattern::Glob(pattern.clone().into()).matches(term.as_bytes(), Analysis::default()),
-            almandine_storage::glob::matches(pattern.as_bytes(), term.as_bytes()),
+            almandine_storage::primitives::glob::matches(pattern.as_bytes(), term.as_bytes()),
             "{pattern} {term}"
         );
     }

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::cell::Cell;
 use std::rc::Rc;
 
-use almandine_storage::json::{self, Dialect, Evaluator, JsonRef, Path};
-use almandine_storage::work::Budget;
+use almandine_storage::primitives::work::Budget;
+use almandine_storage::types::json::{self, Dialect, Evaluator, JsonRef, Path};
 use almandine_storage::{Hash, Json, Kind, StrRef, ValueRef};
 
 use super::Definition;

@@ -1,7 +1,7 @@
 //! The fields of a schema.
 
 use almandine_storage::Kind;
-use almandine_storage::vector::{DIMENSIONS_MAX, GraphShape, Metric};
+use almandine_storage::types::vector::{DIMENSIONS_MAX, GraphShape, Metric};
 
 use super::Selector;
 use crate::error::{Result, ensure, error, shown, unsupported};

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use almandine_storage::json::{self, JsonRef};
+use almandine_storage::types::json::{self, JsonRef};
 
 use super::document::Item;
 use super::{Document, Field, Flag, Type, VectorType};

@@ -21,7 +21,7 @@ use std::rc::Rc;
 use std::task::Waker;
 use std::time::Instant;
 
-use almandine_storage::compaction::{CompactInSteps, Compactor, Cursor};
+use almandine_storage::primitives::compaction::{CompactInSteps, Compactor, Cursor};
 use almandine_storage::{Db, Layout};
 
 use self::cursors::Cursors;

@@ -3,7 +3,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use almandine_protocol::{Value, Version};
-use almandine_storage::compaction::{CompactInSteps, Compactor, Cursor};
+use almandine_storage::primitives::compaction::{CompactInSteps, Compactor, Cursor};
 use almandine_storage::{Db, Hash, Layout, Rng, Thresholds};
 
 use super::{Indexes, Operation, Request, Turn};

@@ -5,7 +5,7 @@ use std::path::Path;
 use almandine_cluster::machine::Machine;
 use almandine_cluster::record::{Generation, Records};
 use almandine_cluster::topology::Address;
-use almandine_storage::meta_store::MetaStore;
+use almandine_storage::formats::meta_store::MetaStore;
 
 /// The record with the term, the vote and the commit index.
 const HARD_STATE: &[u8] = b"h";

@@ -2,7 +2,7 @@
 
 use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_datatypes::list::{parse_end, record_pop, record_push};
-use almandine_storage::list::End;
+use almandine_storage::types::list::End;
 use almandine_storage::{Kind, List};
 
 use crate::commands::blocking::{deadline, wait_for};

@@ -4,7 +4,7 @@ use almandine_catalog::{Acl, Args, CommandError, Deprecated, Flags, Group, KeyFl
 use almandine_datatypes::element::bulk;
 use almandine_datatypes::list::ends::{move_element, pop_many};
 use almandine_datatypes::list::{parse_end, record_pop};
-use almandine_storage::list::End;
+use almandine_storage::types::list::End;
 use almandine_storage::{Db, Kind, List, WrongType};
 
 use super::pop::{PopEnd, bmpop, bpop, mpop};

@@ -4,7 +4,7 @@ use almandine_catalog::events::Class;
 use almandine_catalog::{
     Acl, ArgNote, Args, CommandError, Flags, Group, KeyFlags, KeySpec, ValueUse,
 };
-use almandine_storage::rdb::{self, Verify};
+use almandine_storage::formats::rdb::{self, Verify};
 use almandine_storage::{Usage, Value, ValueRef};
 
 use crate::cluster::upgrade::feature_for;

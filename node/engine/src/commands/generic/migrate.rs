@@ -9,7 +9,7 @@ use almandine_catalog::{
     Traits, keys,
 };
 use almandine_protocol::write_request;
-use almandine_storage::rdb;
+use almandine_storage::formats::rdb;
 
 use crate::commands::cluster::migration::garnet;
 use crate::commands::{Command, CommandResult, NodeCall, Run};

@@ -14,8 +14,8 @@ use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_datatypes::scan::{Options, ScanKind};
 use almandine_storage::Cause;
-use almandine_storage::glob::NameFilter;
-use almandine_storage::tier::{Cold, Reads};
+use almandine_storage::keyspace::tier::{Cold, Reads};
+use almandine_storage::primitives::glob::NameFilter;
 use almandine_storage::{Db, Kind, StringEncoding, Value, ValueRef};
 
 use self::crossing::Crossing;

@@ -8,8 +8,8 @@ use almandine_catalog::events::Class;
 use almandine_cluster::slot::Slot;
 use almandine_datatypes::work::{self, Repeats};
 use almandine_protocol::{Reply, number};
-use almandine_storage::tier::Reads;
-use almandine_storage::work::{Budget, ELEMENT};
+use almandine_storage::keyspace::tier::Reads;
+use almandine_storage::primitives::work::{Budget, ELEMENT};
 use almandine_storage::{Db, Kind, List, Set, StrRef, Value, ValueRef, Zset};
 
 use crate::clients::reply_limit::ReplyLimit;
@@ -182,7 +182,7 @@ fn store(call: &mut NodeCall<'_>, target: &[u8], results: &[&[u8]]) {
 
         list.prepare_insert(count, results.iter().map(|it| it.len()).sum(), limits);
         for element in results {
-            list.push(almandine_storage::list::End::Right, element, limits);
+            list.push(almandine_storage::types::list::End::Right, element, limits);
         }
         call.changes
             .before_overwrite(&mut call.dbs[call.db], call.db, target, Kind::List);

@@ -3,8 +3,8 @@
 use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Acl, Args, CommandError, Flags, Group, Traits};
 use almandine_lua::Dialect;
-use almandine_storage::glob::NameFilter;
-use almandine_storage::rdb::{dump_functions, restore_functions};
+use almandine_storage::formats::rdb::{dump_functions, restore_functions};
+use almandine_storage::primitives::glob::NameFilter;
 
 use super::script::KILL_TIPS;
 use crate::commands::help;

@@ -8,8 +8,8 @@ use almandine_catalog::{
 };
 use almandine_datatypes::work::{Repeats, check_overflow};
 use almandine_protocol::{Reply, Version};
-use almandine_storage::glob::Glob;
-use almandine_storage::work::Budget;
+use almandine_storage::primitives::glob::Glob;
+use almandine_storage::primitives::work::Budget;
 
 use crate::commands::{Command, CommandResult, NodeCall, Run, help, table};
 

@@ -4,7 +4,7 @@ use std::sync::{Arc, mpsc};
 
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::{Acl, ArgNote, CommandError, Flags, Group, REDIS_VERSION};
-use almandine_storage::rdb::RdbBuilder;
+use almandine_storage::formats::rdb::RdbBuilder;
 
 use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::journal::import::write_position;

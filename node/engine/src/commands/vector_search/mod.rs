@@ -10,8 +10,8 @@ use almandine_datatypes::vector::{
 };
 use almandine_datatypes::work::SAMPLES;
 use almandine_protocol::{Reply, Version, number};
-use almandine_storage::vector::Search;
-use almandine_storage::work::{BASE, Exhausted, FACTOR};
+use almandine_storage::primitives::work::{BASE, Exhausted, FACTOR};
+use almandine_storage::types::vector::Search;
 use almandine_storage::{ValueRef, VectorSet};
 
 use crate::commands::{Command, CommandResult, NodeCall, Run};

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use almandine_storage::aof::{CommandOrTransaction, Log};
-use almandine_storage::disk::RealDisk;
+use almandine_storage::formats::aof::{CommandOrTransaction, Log};
+use almandine_storage::formats::disk::RealDisk;
 
 use super::{Access, LoadError, Loader};
 use crate::clients::session::Session;

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use almandine_catalog::{Args, CommandError, conflict, keys};
 use almandine_protocol::write_request;
-use almandine_storage::aof::RequestEncoder;
-use almandine_storage::disk::{parent, sync_parent};
+use almandine_storage::formats::aof::RequestEncoder;
+use almandine_storage::formats::disk::{parent, sync_parent};
 use tracing::warn;
 
 use super::Access;

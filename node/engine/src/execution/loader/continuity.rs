@@ -3,7 +3,7 @@
 
 use std::cmp::Ordering;
 
-use almandine_storage::aof::{Coverage, Manifest};
+use almandine_storage::formats::aof::{Coverage, Manifest};
 use tracing::error;
 
 use super::LoadError;

@@ -4,8 +4,8 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use almandine_catalog::params::Params;
-use almandine_storage::aof::{Coverage, Log, ReadError};
-use almandine_storage::disk::{Disk, RealDisk, parent, replace_file};
+use almandine_storage::formats::aof::{Coverage, Log, ReadError};
+use almandine_storage::formats::disk::{Disk, RealDisk, parent, replace_file};
 use tracing::warn;
 
 use super::{Access, LoadError, Loader};

@@ -5,8 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use almandine_catalog::params::Params;
-use almandine_storage::aof::{self, Coverage, FileKind, Log, Manifest, is_temporary_base};
-use almandine_storage::disk::{Disk, RealDisk};
+use almandine_storage::formats::aof::{self, Coverage, FileKind, Log, Manifest, is_temporary_base};
+use almandine_storage::formats::disk::{Disk, RealDisk};
 use tracing::{info, warn};
 
 use super::{Access, LoadError};

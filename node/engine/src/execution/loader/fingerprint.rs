@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
-use almandine_storage::aof::ReadError;
+use almandine_storage::formats::aof::ReadError;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::LoadError;

@@ -22,12 +22,13 @@ use std::{fmt, mem};
 
 use almandine_catalog::params::Params;
 use almandine_protocol::Span;
-use almandine_storage::aof::{
+use almandine_storage::formats::aof::{
     LogError, Manifest, ReadError, RequestReader, Tail, contains_request,
 };
-use almandine_storage::disk::{Disk, RealDisk};
-use almandine_storage::tier::Overflow;
-use almandine_storage::{Rng, Thresholds, rdb};
+use almandine_storage::formats::disk::{Disk, RealDisk};
+use almandine_storage::formats::rdb;
+use almandine_storage::keyspace::tier::Overflow;
+use almandine_storage::{Rng, Thresholds};
 use tracing::{error, info, warn};
 
 pub use self::check::{Checked, check};

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use almandine_catalog::Args;
 use almandine_protocol::Span;
-use almandine_storage::aof::{CommandOrTransaction, ReadError, RequestReader};
-use almandine_storage::tier::Reads;
+use almandine_storage::formats::aof::{CommandOrTransaction, ReadError, RequestReader};
+use almandine_storage::keyspace::tier::Reads;
 
 use super::conflicts::Failure;
 use super::{Access, Contents, LoadError, Loader, Remainder, check};

@@ -4,8 +4,8 @@ use std::io::{Cursor, Read};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::Receiver;
 
-use almandine_storage::aof::{ReadError, RequestReader};
-use almandine_storage::rdb::{Decoded, Reader};
+use almandine_storage::formats::aof::{ReadError, RequestReader};
+use almandine_storage::formats::rdb::{Decoded, Reader};
 
 use super::{Contents, LoadError, Loader, Source};
 use crate::execution::Engine;

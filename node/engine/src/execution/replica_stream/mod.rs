@@ -9,7 +9,7 @@ use std::mem;
 use almandine_catalog::{Args, CommandId, OwnedRequest};
 use almandine_datatypes::changes::WriteBuffer;
 use almandine_storage::Databases;
-use almandine_storage::tier::Reads;
+use almandine_storage::keyspace::tier::Reads;
 
 use super::command_feeds::{self, Source};
 use super::forwarded;

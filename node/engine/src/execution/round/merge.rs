@@ -2,7 +2,7 @@
 
 use almandine_protocol::Reply;
 use almandine_storage::GROUPS;
-use almandine_storage::prefetch::{read_ahead, write_ahead};
+use almandine_storage::primitives::prefetch::{read_ahead, write_ahead};
 
 use super::RoundBatch;
 use super::output::Output;

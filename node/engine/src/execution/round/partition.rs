@@ -10,8 +10,8 @@ use almandine_catalog::{Args, CommandId, Flags};
 use almandine_datatypes::changes::{Notification, WriteBuffer};
 use almandine_datatypes::string::mget_element;
 use almandine_protocol::Reply;
-use almandine_storage::prefetch::{read_ahead, write_ahead};
-use almandine_storage::tier::{PartReads, Waiting};
+use almandine_storage::keyspace::tier::{PartReads, Waiting};
+use almandine_storage::primitives::prefetch::{read_ahead, write_ahead};
 use almandine_storage::{Databases, Db, KeyHasher, Layout, Loan, Waiters};
 
 use super::output::{Event, Output};

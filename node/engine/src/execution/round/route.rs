@@ -7,7 +7,7 @@ use almandine_catalog::{Args, CommandId, index, keys};
 use almandine_datatypes::changes::WriteBuffer;
 use almandine_protocol::{Span, Version};
 use almandine_storage::KeyHasher;
-use almandine_storage::prefetch::{read_ahead, read_start, write_ahead};
+use almandine_storage::primitives::prefetch::{read_ahead, read_start, write_ahead};
 
 use super::rules::{Class, Growth, Keys, Rules};
 use super::{RETAINED_BYTES, RoundBatch, partition_of};

@@ -11,7 +11,7 @@ use std::time::Instant;
 use almandine_catalog::params::Policy;
 use almandine_catalog::{Cause, CommandError, OwnedRequest};
 use almandine_search::{Builds, Chunks, MemoryUse, Task, Turn};
-use almandine_storage::tier::Spill;
+use almandine_storage::keyspace::tier::Spill;
 use futures_channel::oneshot;
 use tracing::{info, warn};
 

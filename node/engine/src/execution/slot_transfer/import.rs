@@ -7,7 +7,7 @@ use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::{Attempt, Confirmed};
 use almandine_cluster::view::Verdict;
 use almandine_datatypes::changes::WriteBuffer;
-use almandine_storage::tier::{Reads, Spill};
+use almandine_storage::keyspace::tier::{Reads, Spill};
 use tracing::{info, warn};
 
 use super::trim::Trim;

@@ -12,9 +12,9 @@ use almandine_catalog::REDIS_VERSION;
 use almandine_catalog::params::Params;
 use almandine_cluster::topology::Homes;
 use almandine_protocol::write_request;
-use almandine_storage::aof::{BaseFormat, RequestEncoder};
-use almandine_storage::rdb::{Family, RdbBuilder, RdbKeyEncoder, SaveUsage};
-use almandine_storage::tier::Unreadable;
+use almandine_storage::formats::aof::{BaseFormat, RequestEncoder};
+use almandine_storage::formats::rdb::{Family, RdbBuilder, RdbKeyEncoder, SaveUsage};
+use almandine_storage::keyspace::tier::Unreadable;
 use almandine_storage::{Databases, KeyEncoder};
 
 use self::output::Output;

@@ -1,7 +1,7 @@
 //! The output buffer of a snapshot.
 
-use almandine_storage::aof::RequestEncoder;
-use almandine_storage::rdb::RdbBuilder;
+use almandine_storage::formats::aof::RequestEncoder;
+use almandine_storage::formats::rdb::RdbBuilder;
 
 /// Snapshot output in RDB format or as AOF commands.
 #[derive(Debug)]

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use almandine_acl::Login;
 use almandine_protocol::{Batch, Limits, Parser};
-use almandine_storage::rdb::{Item, Reader, Verify};
+use almandine_storage::formats::rdb::{Item, Reader, Verify};
 use almandine_storage::{Rng, Thresholds};
 
 use super::*;

@@ -18,7 +18,7 @@ use std::time::Duration;
 use almandine_catalog::{Args, CommandError, CommandId, Flags, OwnedRequest, ValueUse, keys};
 use almandine_protocol::Reply;
 use almandine_storage::Thawed;
-use almandine_storage::tier::{PartError, READ_MEMORY_MAX, Reads, Unreadable, Waiting};
+use almandine_storage::keyspace::tier::{PartError, READ_MEMORY_MAX, Reads, Unreadable, Waiting};
 
 use self::needs::{Lookahead, Need, for_each_cold};
 use super::core::Outcome;

@@ -2,7 +2,7 @@
 
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::{Args, KeyFlags, ValueUse, keys};
-use almandine_storage::tier::{Cold, Window};
+use almandine_storage::keyspace::tier::{Cold, Window};
 use almandine_storage::{Databases, Db};
 
 use crate::commands::{Command, table};

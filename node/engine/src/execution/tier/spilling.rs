@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use almandine_catalog::{Args, keys};
 use almandine_storage::Usage;
-use almandine_storage::tier::{READ_MEMORY_MAX, Reads, Spill};
+use almandine_storage::keyspace::tier::{READ_MEMORY_MAX, Reads, Spill};
 
 use crate::commands::Command;
 use crate::execution::Core;

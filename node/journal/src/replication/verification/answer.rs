@@ -1,6 +1,7 @@
 //! The primary's side: answers a probe. It keeps no state between probes.
 
-use almandine_storage::{Usage, digest};
+use almandine_storage::Usage;
+use almandine_storage::keyspace::digest;
 
 use super::cold::{self, ColdValues};
 use super::scan::STEP_COST;

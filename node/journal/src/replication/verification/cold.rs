@@ -1,6 +1,6 @@
 //! The cold values that a probe needs, so that they can be read beforehand. Comparing them does not thaw their keys.
 
-use almandine_storage::tier::{Cold, Reads, Window};
+use almandine_storage::keyspace::tier::{Cold, Reads, Window};
 use almandine_storage::{AnyKey, Stored, StoredKey, Value};
 
 use super::{Answer, Dataset, Probe};

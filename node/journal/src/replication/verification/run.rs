@@ -4,7 +4,7 @@
 //! compared. If anything differs, the replica may also have keys that the primary lacks, so it scans for those.
 
 use almandine_cluster::slot::SlotSet;
-use almandine_storage::digest::{self, Complete, Position};
+use almandine_storage::keyspace::digest::{self, Complete, Position};
 
 use super::answer::VALUE_COST_MAX;
 use super::cold::ColdValues;

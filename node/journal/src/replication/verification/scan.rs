@@ -1,7 +1,7 @@
 //! Scans all databases in steps of bounded cost. As with SCAN, every key that exists throughout is visited.
 
 use almandine_cluster::slot::Slot;
-use almandine_storage::digest::ELEMENT_COST;
+use almandine_storage::keyspace::digest::ELEMENT_COST;
 use almandine_storage::{AnyKey, Db};
 
 use super::Dataset;

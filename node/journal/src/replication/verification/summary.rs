@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use almandine_catalog::params::Params;
-use almandine_storage::digest;
+use almandine_storage::keyspace::digest;
 
 use super::Dataset;
 

@@ -8,7 +8,7 @@ use std::fmt;
 use almandine_catalog::Args;
 use almandine_protocol::write_request;
 use almandine_storage::Usage;
-use almandine_storage::digest::{Complete, ELEMENT_COST, MemberName, Part, Position};
+use almandine_storage::keyspace::digest::{Complete, ELEMENT_COST, MemberName, Part, Position};
 
 use super::Summary;
 use super::scan::{Cursor, DbId, STEP_COST, Step};

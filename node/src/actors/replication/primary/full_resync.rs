@@ -23,7 +23,7 @@ use almandine_engine::journal::History;
 use almandine_engine::node::Node;
 use almandine_engine::replication::{LinkState, RdbFraming};
 use almandine_link::replacement::{Facts, LocalStep, Outcome, Replacement, Step};
-use almandine_storage::aof::StartPosition;
+use almandine_storage::formats::aof::StartPosition;
 use tokio::sync::{mpsc, oneshot};
 
 use super::connection::Connection;

@@ -12,8 +12,8 @@ use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::process::progress::Progress;
 use almandine_engine::replication::Incompatibility;
-use almandine_storage::rdb::{Item, Reader};
-use almandine_storage::tier::Overflow;
+use almandine_storage::formats::rdb::{Item, Reader};
+use almandine_storage::keyspace::tier::Overflow;
 use almandine_storage::{Databases, Kind, Rng};
 use tokio::sync::mpsc;
 
@@ -217,7 +217,7 @@ fn incompatible(message: String, offset: u64) -> LinkError {
 }
 
 /// Converts an RDB error, including its source.
-fn rdb_error(error: almandine_storage::rdb::Error) -> LinkError {
+fn rdb_error(error: almandine_storage::formats::rdb::Error) -> LinkError {
     let message = match std::error::Error::source(&error) {
         Some(cause) => format!("{}: {cause}", error.description()),
         None => error.description(),

@@ -9,8 +9,8 @@ mod transfer;
 use std::collections::BTreeSet;
 
 use almandine_storage::Rng;
-use almandine_storage::compaction::{Compact, CompactInSteps, Compactor, Cursor};
-use almandine_storage::vector::{Probe, Rows, VectorIndex, Walk, WalkStep};
+use almandine_storage::primitives::compaction::{Compact, CompactInSteps, Compactor, Cursor};
+use almandine_storage::types::vector::{Probe, Rows, VectorIndex, Walk, WalkStep};
 use roaring::RoaringBitmap;
 
 use self::digests::{Digest, DigestMap, digest};

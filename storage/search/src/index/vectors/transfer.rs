@@ -8,7 +8,7 @@
 //!   level    number of all links (u16), number of listed links (u16), ascending record numbers (u32 each)
 //! ```
 
-use almandine_storage::prefetch;
+use almandine_storage::primitives::prefetch;
 use roaring::RoaringBitmap;
 
 use super::Vectors;

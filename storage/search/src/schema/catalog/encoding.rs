@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use almandine_storage::rdb::search::{decode_commands, encode_commands};
+use almandine_storage::formats::rdb::search::{decode_commands, encode_commands};
 
 use super::{Catalog, Source};
 use crate::error::{Result, error, shown};

@@ -13,7 +13,7 @@ use almandine_datatypes::stream::{entries, ids, metadata_changed, no_such_key_or
 use almandine_datatypes::work::{self, Repeats};
 use almandine_protocol::{Reply, Reserved, Version};
 use almandine_storage::Stream;
-use almandine_storage::stream::{ConsumerId, Id, Pending};
+use almandine_storage::types::stream::{ConsumerId, Id, Pending};
 
 use self::query::{Query, Syntax};
 use crate::commands::{Call, Command, CommandResult, NodeCall, Run};

@@ -2,9 +2,9 @@
 
 use almandine_datatypes::stream::propagation::GroupConsumer;
 use almandine_datatypes::stream::seen_ms;
-use almandine_storage::list::End;
-use almandine_storage::stream::Id;
-use almandine_storage::tier::{PartError, PartReads};
+use almandine_storage::keyspace::tier::{PartError, PartReads};
+use almandine_storage::types::list::End;
+use almandine_storage::types::stream::Id;
 use almandine_storage::{Stream, ValueRef};
 
 use super::ReadPosition;

@@ -7,9 +7,9 @@
 use std::ops::Bound::Unbounded;
 
 use almandine_protocol::number::write_shortest;
-use almandine_storage::array::MAX_INDEX;
-use almandine_storage::rdb::{self, Compression};
-use almandine_storage::stream::Id;
+use almandine_storage::formats::rdb::{self, Compression};
+use almandine_storage::types::array::MAX_INDEX;
+use almandine_storage::types::stream::Id;
 use almandine_storage::{Hash, Kind, Stored, StrRef, ValueRef, VectorSet};
 use sha1_smol::Sha1;
 

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use almandine_catalog::CommandError;
 use almandine_storage::Databases;
-use almandine_storage::disk::{Disk, DiskFile, RealDisk};
-use almandine_storage::rdb::search;
-use almandine_storage::rdb::{Item, Reader, Usage, Writer};
+use almandine_storage::formats::disk::{Disk, DiskFile, RealDisk};
+use almandine_storage::formats::rdb::search;
+use almandine_storage::formats::rdb::{Item, Reader, Usage, Writer};
 use tracing::{error, info};
 
 use crate::commands::server::persistence::require_dataset;

@@ -1,0 +1,315 @@
+//! Tests the AOF directory under power loss and disk errors. An "increment" is an incremental AOF file.
+
+use super::super::read::{RequestReader, Tail};
+use super::*;
+use crate::Rng;
+use crate::formats::disk::CrashDisk;
+
+const DIR: &str = "/data/appendonlydir";
+const NAME: &str = "appendonly.aof";
+
+/// Models the dataset as a list of numbers, stored as lines in the base and as requests in increments.
+struct Model {
+    log: Log<CrashDisk>,
+    numbers: Vec<u64>,
+    synced: usize,
+}
+
+fn request(number: u64) -> Vec<u8> {
+    let text = number.to_string();
+    format!("*1\r\n${}\r\n{text}\r\n", text.len()).into_bytes()
+}
+
+/// Loads the AOF from `disk` as a node does at startup.
+fn recover(disk: &CrashDisk) -> (Vec<u64>, Log<CrashDisk>) {
+    let manifest = Log::find(disk, Path::new(DIR), NAME).expect("valid AOF directory");
+    let mut numbers = Vec::new();
+    if let Some(manifest) = &manifest {
+        let path = |segment: &Segment| Path::new(DIR).join(&segment.file);
+        if let Some(base) = &manifest.base {
+            let mut text = String::new();
+            let mut file = disk.read(&path(base)).expect("the base");
+            io::Read::read_to_string(&mut file, &mut text).expect("text");
+            numbers.extend(
+                text.lines()
+                    .map(|line| line.parse::<u64>().expect("a number")),
+            );
+        }
+        for (i, segment) in manifest.increments.iter().enumerate() {
+            let is_last = i + 1 == manifest.increments.len();
+            let file = disk.read(&path(segment)).expect("an increment");
+            let mut requests = RequestReader::new(file, 0);
+            let tail = loop {
+                match requests
+                    .next_command_or_transaction()
+                    .expect("valid increment")
+                {
+                    Ok(commands) => {
+                        let text = std::str::from_utf8(commands.bytes()).expect("digits");
+                        numbers.push(text.parse().expect("a number"));
+                    }
+                    Err(tail) => break tail,
+                }
+            };
+            if let Tail::Torn { valid_len, .. } = tail {
+                assert!(is_last, "only the end of the last file may be torn");
+                disk.truncate(&path(segment), valid_len)
+                    .expect("truncate torn tail");
+            }
+        }
+    }
+    let log = Log::open(
+        disk,
+        Path::new(DIR),
+        NAME,
+        manifest,
+        StartPosition::default(),
+    )
+    .expect("open AOF");
+    (numbers, log)
+}
+
+impl Model {
+    fn new(disk: &CrashDisk) -> Model {
+        let (numbers, log) = recover(disk);
+        let synced = numbers.len();
+        Model {
+            log,
+            numbers,
+            synced,
+        }
+    }
+
+    fn begin_rewrite(&mut self) -> Result<Rewrite, LogError> {
+        let offset = self.log.end_offset().expect("increments have offsets");
+        self.log
+            .begin_rewrite(StartPosition { offset, db: 0 }, BaseFormat::Rdb)
+    }
+
+    fn rewrite(&mut self, disk: &CrashDisk, finish: bool) {
+        let rewrite = self.begin_rewrite().expect("start rewrite");
+        self.synced = self.numbers.len();
+        let file = disk.create(&rewrite.temporary).expect("a file");
+        for number in &self.numbers {
+            file.write_all(format!("{number}\n").as_bytes())
+                .expect("written");
+        }
+        if finish {
+            file.sync().expect("synced");
+            self.log.finish_rewrite(&rewrite).expect("finish rewrite");
+            self.log.remove_history().expect("removed");
+        }
+    }
+}
+
+#[test]
+fn synced_writes_survive_repeated_power_loss() {
+    for seed in 0..400 {
+        let mut rng = Rng::new(seed);
+        let mut disk = CrashDisk::default();
+        let mut next = 0;
+        for restart in 0..4 {
+            let mut model = Model::new(&disk);
+            for _ in 0..rng.below(60) {
+                match rng.below(12) {
+                    0 => {
+                        model.log.sync().expect("synced");
+                        model.synced = model.numbers.len();
+                    }
+                    1 => {
+                        let finish = rng.below(2) == 0;
+                        model.rewrite(&disk, finish);
+                    }
+                    _ => {
+                        next += 1;
+                        let result = model
+                            .log
+                            .append(&request(next))
+                            .expect("no fatal append error");
+                        result.expect("disk has space");
+                        model.numbers.push(next);
+                    }
+                }
+            }
+            disk = disk.after_power_loss(&mut rng);
+            let (found, _) = recover(&disk);
+            assert!(
+                found.len() >= model.synced,
+                "seed {seed}, restart {restart}"
+            );
+            assert_eq!(
+                found,
+                model.numbers[..found.len()],
+                "seed {seed}, restart {restart}"
+            );
+        }
+    }
+}
+
+#[test]
+fn full_disk_rejects_append_and_keeps_data() {
+    let disk = CrashDisk::default();
+    let mut model = Model::new(&disk);
+    let result = model
+        .log
+        .append(&request(1))
+        .expect("no fatal append error");
+    result.expect("disk has space");
+    disk.set_free_space(Some(3));
+    let refused = model
+        .log
+        .append(&request(2))
+        .expect("no fatal append error");
+    let full = refused.expect_err("full");
+    assert_eq!(full.error.kind(), io::ErrorKind::StorageFull);
+    assert_eq!(full.appended, 0);
+    disk.set_free_space(None);
+    let result = model
+        .log
+        .append(&request(3))
+        .expect("no fatal append error");
+    result.expect("disk has space");
+    assert_eq!(recover(&disk).0, [1, 3]);
+}
+
+#[test]
+fn partial_append_can_be_resumed() {
+    let disk = CrashDisk::default();
+    let mut model = Model::new(&disk);
+    let numbers: Vec<u64> = (1..200_000).collect();
+    let bytes = numbers.iter().copied().flat_map(request);
+    let bytes: Vec<u8> = bytes.collect();
+    assert!(bytes.len() > 2 * WRITE_CHUNK);
+    disk.set_free_space(Some(bytes.len() as u64 / 2));
+    let refused = model.log.append(&bytes).expect("no fatal append error");
+    let full = refused.expect_err("full");
+    assert_eq!(full.appended, bytes.len() / 2 / WRITE_CHUNK * WRITE_CHUNK);
+    assert_eq!(model.log.size(), full.appended as u64);
+    disk.set_free_space(None);
+    let result = model
+        .log
+        .append(&bytes[full.appended..])
+        .expect("no fatal append error");
+    result.expect("disk has space");
+    assert_eq!(recover(&disk).0, numbers);
+}
+
+#[test]
+fn rewrite_on_full_disk_changes_nothing() {
+    let disk = CrashDisk::default();
+    let mut model = Model::new(&disk);
+    let append = |number, log: &mut Log<CrashDisk>| {
+        let result = log.append(&request(number)).expect("no fatal append error");
+        result.expect("disk has space");
+        log.sync().expect("synced");
+    };
+    append(1, &mut model.log);
+    disk.set_free_space(Some(0));
+    let refused = model.begin_rewrite();
+    assert!(!refused.expect_err("no space for the manifest").is_fatal());
+    disk.set_free_space(None);
+    append(2, &mut model.log);
+    assert_eq!(recover(&disk).0, [1, 2]);
+
+    let rewrite = model.begin_rewrite().expect("start rewrite");
+    let file = disk.create(&rewrite.temporary).expect("a file");
+    file.write_all(b"1\n2\n").expect("written");
+    file.sync().expect("synced");
+    disk.set_free_space(Some(0));
+    let refused = model.log.finish_rewrite(&rewrite);
+    assert!(!refused.expect_err("no space for the manifest").is_fatal());
+    assert!(!disk.exists(&rewrite.temporary));
+    assert!(!disk.exists(&Path::new(DIR).join("appendonly.aof.1.base.rdb")));
+    disk.set_free_space(None);
+    append(3, &mut model.log);
+    assert_eq!(recover(&disk).0, [1, 2, 3]);
+    model.numbers = vec![1, 2, 3];
+    model.rewrite(&disk, true);
+    assert_eq!(recover(&disk).0, [1, 2, 3]);
+
+    disk.set_sync_fails(true);
+    let failed = model.begin_rewrite();
+    assert!(failed.expect_err("fsync fails").is_fatal());
+}
+
+#[test]
+fn reports_fsync_failure() {
+    let disk = CrashDisk::default();
+    let mut model = Model::new(&disk);
+    let result = model
+        .log
+        .append(&request(1))
+        .expect("no fatal append error");
+    result.expect("disk has space");
+    disk.set_sync_fails(true);
+    let error = model.log.sync().expect_err("fsync fails");
+    assert!(error.to_string().starts_with("cannot sync"), "{error}");
+}
+
+#[test]
+fn reports_missing_file() {
+    let disk = CrashDisk::default();
+    drop(Model::new(&disk));
+    let file = Path::new(DIR).join("appendonly.aof.1.incr.aof");
+    disk.remove(&file).expect("remove file");
+    let error = Log::find(&disk, Path::new(DIR), NAME).expect_err("missing");
+    let text = format!(
+        "{} is listed in the AOF manifest but does not exist",
+        file.display()
+    );
+    assert_eq!(error.to_string(), text);
+}
+
+#[test]
+fn rewrite_leaves_one_base_and_one_increment() {
+    let disk = CrashDisk::default();
+    let mut model = Model::new(&disk);
+    for number in 1..=5 {
+        let result = model
+            .log
+            .append(&request(number))
+            .expect("no fatal append error");
+        result.expect("disk has space");
+        model.numbers.push(number);
+    }
+    model.rewrite(&disk, true);
+    assert_eq!(
+        model.log.manifest().to_text(),
+        "file appendonly.aof.1.base.rdb seq 1 type b\n\
+         file appendonly.aof.2.incr.aof seq 2 type i startoffset 55\n"
+    );
+    assert_eq!(model.log.size(), 10);
+    assert!(!disk.exists(&Path::new(DIR).join("appendonly.aof.1.incr.aof")));
+    assert_eq!(recover(&disk).0, [1, 2, 3, 4, 5]);
+}
+
+#[test]
+fn fresh_aof_stays_unlisted_until_it_has_a_base() {
+    let (disk, dir) = (CrashDisk::default(), Path::new(DIR));
+    let (_, mut old) = recover(&disk);
+    old.append(&request(1)).expect("open").expect("space");
+    old.sync().expect("synced");
+    let start = StartPosition { offset: 90, db: 0 };
+    let fresh = Log::start_fresh(&disk, dir, NAME, start, BaseFormat::Rdb);
+    let (mut log, _) = fresh.expect("a new AOF");
+    let id_span = crate::formats::aof::IdSpan {
+        id: "a".into(),
+        end: None,
+    };
+    log.set_id_spans(vec![id_span]).expect("recorded");
+    log.remove_history().expect("nothing to remove");
+    log.append(&request(2)).expect("open").expect("space");
+    assert_eq!(recover(&disk).0, [1]);
+}
+
+#[test]
+fn opening_makes_the_loaded_writes_durable() {
+    for seed in 0..50 {
+        let disk = CrashDisk::default();
+        let (_, mut killed) = recover(&disk);
+        killed.append(&request(1)).expect("open").expect("space");
+        assert_eq!(recover(&disk).0, [1]);
+        let disk = disk.after_power_loss(&mut Rng::new(seed));
+        assert_eq!(recover(&disk).0, [1], "seed {seed}");
+    }
+}

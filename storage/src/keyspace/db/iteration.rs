@@ -1,0 +1,175 @@
+//! Bulk key operations: random sampling, active expiry and flushes.
+//!
+//! The hash tables keep one mark bit per entry; an entry is "marked" if its key has a TTL. A "hidden" slot holds copies
+//! of keys that another shard owns, as during a slot import; clients do not see them.
+
+use std::mem;
+
+use super::field_expiry::FieldExpiryIndex;
+use super::{Cause, Db, Removed, VisibleKeys};
+use crate::formats::rdb;
+use crate::keyspace::entry::Entry;
+use crate::{Access, Rng};
+
+/// Maximum attempts to draw an eligible random key.
+const DRAWS_MAX: usize = 100;
+/// Entries sampled, starting from one random bucket.
+const SAMPLE_SIZE: usize = 16;
+/// Maximum entries examined per sample when some keys are exempt from eviction.
+const SAMPLE_SCAN_MAX: usize = 1000;
+
+/// A key that might be evicted.
+#[derive(Debug)]
+pub struct Candidate<'a> {
+    entry: &'a Entry,
+    /// Eviction score from the idle time (LRU) or frequency (LFU); higher scores are evicted first.
+    pub idleness: u64,
+}
+
+impl<'a> Candidate<'a> {
+    fn new(entry: &'a Entry, access: Access) -> Self {
+        let idleness = access.idleness(entry.access());
+        Candidate { entry, idleness }
+    }
+
+    pub fn key(&self) -> &'a [u8] {
+        self.entry.key()
+    }
+
+    /// Returns the expiry as Unix time in milliseconds.
+    pub fn expire_at(&self) -> Option<i64> {
+        self.entry.expire_at()
+    }
+}
+
+impl Db {
+    /// Returns the keys that clients can see. Only a mutable borrow from [`super::Databases`] has the current time.
+    pub fn visible(&self) -> VisibleKeys<'_> {
+        self.tables.visible_at(self.mode.now_ms)
+    }
+
+    /// Returns a random unexpired key. On a replica all keys may be expired, so it eventually returns one of those.
+    pub fn random_key(&mut self, rng: &mut Rng) -> Option<Vec<u8>> {
+        let mut draws = 0;
+        loop {
+            let key = self.tables.random(rng)?.key().to_vec();
+            draws += 1;
+            if self.contains(&key) || (self.mode.keeps_expired && draws == DRAWS_MAX) {
+                return Some(key);
+            }
+        }
+    }
+
+    /// Empties the database and returns its contents, which may be freed on another thread.
+    pub fn take_all(&mut self) -> Removed {
+        self.flushes += 1;
+        self.expire_cursor = 0;
+        self.field_expiry = FieldExpiryIndex::default();
+        self.no_evict_count = 0;
+        self.rdb_version = rdb::VERSION;
+        let tables = self.tables.empty_like();
+        let tables = mem::replace(&mut self.tables, tables);
+        self.waiters.signal_flushed();
+        Removed {
+            labels: Some(self.labels.take()),
+            ..self.snapshot.release_tables(tables)
+        }
+    }
+
+    /// Returns how many times the database has been emptied or replaced.
+    pub fn flushes(&self) -> u64 {
+        self.flushes
+    }
+
+    /// Runs active expiry over the next `buckets` buckets. Returns the number of keys removed.
+    pub fn expire_some(&mut self, buckets: usize) -> usize {
+        let (now_ms, mut expired) = (self.mode.now_ms, Vec::new());
+        self.expire_cursor = self.tables.drain_marked(
+            self.expire_cursor,
+            buckets,
+            &mut |entry| entry.is_expired(now_ms),
+            &mut expired,
+        );
+        let count = expired.len();
+        for entry in expired {
+            self.events.record_expired(entry.key());
+            self.waiters.signal_deleted(entry.key());
+            self.release(entry, Cause::Expiry);
+        }
+        count
+    }
+
+    /// Returns the expiry times of up to 32 keys. Neighbours in a hash table are unrelated, and cheaper than separate draws.
+    pub fn sample_expiry_times(&self, rng: &mut Rng) -> impl Iterator<Item = i64> {
+        const RUNS: usize = 4;
+        let runs = (0..RUNS).flat_map(|_| self.tables.marked_run(rng));
+        runs.filter_map(Entry::expire_at)
+            .take(self.expires().min(32))
+    }
+
+    /// Returns a random eviction candidate. With `volatile_only`, considers only keys with a TTL.
+    pub fn candidate(&self, rng: &mut Rng, volatile_only: bool) -> Option<Candidate<'_>> {
+        for _ in 0..DRAWS_MAX {
+            let entry = if volatile_only {
+                self.tables.random_marked(rng)
+            } else {
+                self.tables.random(rng)
+            }?;
+            if !entry.is_no_evict() {
+                return Some(Candidate::new(entry, self.mode.access));
+            }
+        }
+        None
+    }
+
+    /// Samples adjacent table entries as eviction candidates, which is cheaper than independent draws. Empty only if no
+    /// eligible key is found.
+    pub fn candidates(
+        &self,
+        rng: &mut Rng,
+        volatile_only: bool,
+    ) -> impl Iterator<Item = Candidate<'_>> {
+        let entries = self.tables.iter_from_random(rng, volatile_only);
+        let limit = if self.no_evict_count == 0 {
+            SAMPLE_SIZE
+        } else {
+            SAMPLE_SCAN_MAX
+        };
+        let entries = entries.into_iter().flatten().take(limit);
+        let entries = entries.filter(|entry| !entry.is_no_evict());
+        let entries = entries.take(SAMPLE_SIZE);
+        let entries = entries.filter(move |entry| !volatile_only || entry.expire_at().is_some());
+        entries.map(|entry| Candidate::new(entry, self.mode.access))
+    }
+
+    /// Removes about `limit` keys from a slot, hidden or not, and moves them to `removed`. Returns their names. `cursor` starts
+    /// at 0, and is 0 again once the slot is empty.
+    pub fn remove_from_slot(
+        &mut self,
+        slot: u16,
+        cursor: &mut u64,
+        limit: usize,
+        removed: &mut Removed,
+    ) -> Vec<Vec<u8>> {
+        let mut keys = Vec::new();
+        loop {
+            let visit = &mut |entry: &Entry| keys.push(entry.key().to_vec());
+            *cursor = match self.tables.home() {
+                Some(home) if home == slot => self.tables.scan(*cursor, visit),
+                Some(_) => 0,
+                None => (self.tables.slot(slot)).map_or(0, |table| table.scan(*cursor, visit)),
+            };
+            if *cursor == 0 || keys.len() >= limit {
+                break;
+            }
+        }
+        for key in &keys {
+            let entry = self.tables.remove_hashed(self.tables.hash(key), key);
+            entry.iter().for_each(|entry| self.untrack_entry(entry));
+            self.waiters.signal_deleted(key);
+            let unneeded = entry.and_then(|it| self.snapshot.release_entry(it, self.mode.access));
+            removed.entries.extend(unneeded);
+        }
+        keys
+    }
+}

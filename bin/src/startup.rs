@@ -5,14 +5,14 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use almandine_acl::AclSnapshot;
 use almandine_catalog::Renames;
 use almandine_catalog::params::Params;
 use almandine_catalog::params::layers::Account;
-use almandine_engine::acl::{self, AclSnapshot};
 use almandine_engine::commands::table;
-use almandine_engine::process::memory;
 use almandine_platform::fs::share_volume;
 use almandine_platform::process;
+use almandine_resources::memory;
 use almandine_storage::keyspace::tier::{Size, Tier};
 use tracing::warn;
 
@@ -26,7 +26,7 @@ pub(crate) fn prepare(
     assert!(renamed, "renames must precede the first lookup");
     enter_dir(params)?;
     check_aof_access(params)?;
-    acl::file::load_at_startup(params, table::index(), accounts)
+    almandine_acl::file::load_at_startup(params, table::index(), accounts)
 }
 
 pub(crate) fn enter_dir(params: &Params) -> Result<(), String> {

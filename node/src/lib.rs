@@ -20,9 +20,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use actix::{Actor, System};
+use almandine_acl::AclSnapshot;
 use almandine_catalog::VERSION;
 use almandine_catalog::params::Params;
-use almandine_engine::acl::AclSnapshot;
 use almandine_engine::commands::{settings, table};
 use almandine_engine::node::Node;
 use almandine_tls::Credentials;

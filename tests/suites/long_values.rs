@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use almandine_engine::process::moment::now_ms;
+use almandine_resources::moment::now_ms;
 use almandine_tests::process::{TestNode, wait_until};
 use almandine_tests::resp::{Client, Value, encode_request};
 

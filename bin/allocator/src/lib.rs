@@ -11,8 +11,8 @@ use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::{CStr, c_char, c_long, c_void};
 
 use almandine_engine::node::Allocator;
-use almandine_engine::process::memory::Counting;
 use almandine_platform::process::allow_huge_pages;
+use almandine_resources::memory::Counting;
 use libmimalloc_sys as mimalloc;
 
 /// Alignment that mimalloc guarantees for every block.

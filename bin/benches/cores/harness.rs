@@ -5,19 +5,19 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use actix::{Actor, Addr, Context, Handler};
+use almandine_acl::Login;
 use almandine_catalog::params::Params;
-use almandine_engine::acl::Login;
 use almandine_engine::clients::session::Session;
 use almandine_engine::clients::{Client, Identity};
 use almandine_engine::commands::table;
 use almandine_engine::node::Node;
-use almandine_engine::process::memory;
 use almandine_node::actors::exit_guard::{Child, ChildExited, ExitGuard};
 use almandine_node::actors::shard::messages::{
     BatchBuffers, BatchReply, BatchesDone, ExecuteBatches, PostedBatch, Recovered, RemoteBatch,
     Serve,
 };
 use almandine_node::actors::shard::{ShardActor, Shared};
+use almandine_resources::memory;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::workload::{Load, batch};

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::{io, iter};
 
 use almandine_catalog::params::Params;
-use almandine_engine::acl;
 use almandine_engine::commands::table;
 use almandine_storage::formats::disk;
 
@@ -77,8 +76,8 @@ pub(super) fn check_acl_file(path: &Path) -> Result<String, String> {
         aclfile: data::utf8(path)?,
         ..Params::default()
     };
-    acl::file::warn_of_no_break_space(&params).inspect(|it| warn(path, it));
-    acl::file::read(&params, table::index()).map(|_| "ACL file".to_owned())
+    almandine_acl::file::warn_of_no_break_space(&params).inspect(|it| warn(path, it));
+    almandine_acl::file::read(&params, table::index()).map(|_| "ACL file".to_owned())
 }
 
 /// Resolves the addresses that are not optional. They need not be this host's.

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{env, fs, io};
 
+use almandine_acl::AclSnapshot;
 use almandine_catalog::params::Params;
-use almandine_engine::acl::AclSnapshot;
 use almandine_engine::commands::table;
 use almandine_engine::execution::loader;
 use almandine_engine::node::Node;

@@ -13,9 +13,9 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::{env, iter, process};
 
+use almandine_acl::AclSnapshot;
 use almandine_catalog::params::layers::Layers;
 use almandine_catalog::params::{Params, TABLE};
-use almandine_engine::acl::AclSnapshot;
 use almandine_platform::process::argument_from_bytes;
 
 use crate::aliases::{self, Alias};

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use almandine_audit::{AuditLog, Record};
 use almandine_catalog::params::Params;
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::now_ms;
 use almandine_platform::fs::{id_at, id_of, options_with_mode, sync_data};
 use almandine_platform::process::host_name;
+use almandine_resources::moment::now_ms;
 use tracing::{Level, info, warn};
 
 use super::syslog::Syslog;

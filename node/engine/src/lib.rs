@@ -26,6 +26,3 @@ pub mod registries;
 pub mod report;
 pub mod scripting;
 pub mod stats;
-
-pub use almandine_acl as acl;
-pub use almandine_journal::{journal, quarantine, replication};

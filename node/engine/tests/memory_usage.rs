@@ -2,7 +2,7 @@
 
 use std::alloc::System;
 
-use almandine_engine::process::memory::{Counting, used};
+use almandine_resources::memory::{Counting, used};
 use almandine_storage::types::list::End;
 use almandine_storage::{Db, Hash, Layout, List, Rng, Set, Thresholds, Ttl, Zset};
 

@@ -3,11 +3,11 @@
 use almandine_catalog::params::kind::memory;
 use almandine_cluster::failover::Impairment;
 use almandine_cluster::health::SiteLink;
-use almandine_engine::replication::verification::{Cause, Mismatch};
-use almandine_engine::replication::{LinkState, Upstream};
 use almandine_engine::report::NodeReport;
 use almandine_engine::report::members::Members;
 use almandine_engine::report::site::PeerInfo;
+use almandine_journal::replication::verification::{Cause, Mismatch};
+use almandine_journal::replication::{LinkState, Upstream};
 use serde::Serialize;
 
 const LOADING: &str = "the node is loading its dataset";
@@ -390,11 +390,11 @@ fn one_line(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use almandine_catalog::params::Params;
-
-    use super::*;
     use almandine_engine::cluster::testing::{cluster_view, node as id};
     use almandine_engine::commands::table;
     use almandine_engine::node::Node;
+
+    use super::*;
 
     fn node() -> Node {
         Node::new(Params::default(), table::index(), 1)

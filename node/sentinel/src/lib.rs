@@ -35,9 +35,9 @@ use almandine_engine::commands;
 use almandine_engine::execution::dispatch::apply_reply_mode;
 use almandine_engine::execution::{Engine, Requests, Stop};
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::{Moment, now_ms};
 use almandine_engine::registries::Delivery;
 use almandine_protocol::Reply;
+use almandine_resources::moment::{Moment, now_ms};
 
 use self::group::{PortContext, ip_of};
 use self::group_view::{GroupView, LocalState};

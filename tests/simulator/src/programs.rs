@@ -5,10 +5,10 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use almandine_acl::AclSnapshot;
 use almandine_admin::{RecordedCommand, Task};
 use almandine_catalog::params::layers::Layers;
 use almandine_cluster::version::ClusterVersion;
-use almandine_engine::acl::AclSnapshot;
 use almandine_engine::commands::table;
 use almandine_node::actors::config::membership::Membership;
 use almandine_node::actors::config::removed_file::OnRemovedFile;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use almandine_engine::acl::member::prove;
+use almandine_acl::member::prove;
 use almandine_tests::authority::CertificateAuthority;
 use almandine_tests::cluster::{Cluster, ClusterMode};
 use almandine_tests::process::{Directory, LinkFault, TestNode, wait_until};

@@ -10,9 +10,9 @@ use almandine_catalog::params::Params;
 use almandine_engine::commands::table;
 use almandine_engine::execution::{Engine, Requests};
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::Moment;
-use almandine_engine::replication::RdbFraming;
+use almandine_journal::replication::RdbFraming;
 use almandine_protocol::{Batch, Limits, Parser, write_request};
+use almandine_resources::moment::Moment;
 
 use crate::allocations::allocated;
 use crate::{FuzzRng, inputs};

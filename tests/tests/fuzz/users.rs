@@ -1,7 +1,7 @@
 //! ACL files: any input is parsed or rejected, and saved files parse to the same users.
 
+use almandine_acl::{RuleFormat, file};
 use almandine_catalog::params::Params;
-use almandine_engine::acl::{RuleFormat, file};
 use almandine_engine::commands::table;
 
 use crate::{FuzzRng, inputs};

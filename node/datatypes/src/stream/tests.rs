@@ -1,7 +1,8 @@
 //! Tests of behaviour that recorded requests and replies cannot show: propagation and timing.
 
 use almandine_engine::commands::testing::Fixture;
-use almandine_engine::journal::Origin;
+
+use crate::Origin;
 
 fn fixture_with(lines: &[&str]) -> Fixture {
     let mut fixture = Fixture::new();

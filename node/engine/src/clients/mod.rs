@@ -25,10 +25,10 @@ use almandine_forwarding::state::TokenLogin;
 use almandine_forwarding::wire;
 use almandine_journal::journal::WriteBarrier;
 use almandine_protocol::Version;
+use almandine_resources::moment::now_ms;
 use parking_lot::{Mutex, MutexGuard};
 
 pub use self::payload::Payload;
-use crate::process::moment::now_ms;
 
 /// The state of a connection that is visible to all threads.
 #[derive(Debug)]

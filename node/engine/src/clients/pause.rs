@@ -1,5 +1,5 @@
 //! Client pauses for CLIENT PAUSE, failover, startup and shutdown. Each purpose has an independent deadline.
-//! All times are [`steady_ms`](crate::process::moment::steady_ms).
+//! All times are [`steady_ms`](almandine_resources::moment::steady_ms).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

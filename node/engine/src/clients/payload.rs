@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use crate::process::buffers::{Account, MemoryCharge};
+use almandine_resources::buffers::{Account, MemoryCharge};
 
 /// Messages of at least this size are shared between subscribers. Shorter ones are copied, so that many fit in one
 /// write.

@@ -38,14 +38,14 @@ use almandine_cluster::topology::{
 };
 use almandine_cluster::version::ClusterVersion;
 use almandine_cluster::view::{EndpointType, Link, Peer, Routing, View};
+use almandine_journal::replication::Replication;
+use almandine_resources::published::Published;
 use arc_swap::ArcSwap;
 
 use self::bus_counters::BusCounters;
 use self::relay::Relay;
 use self::settings::SettingsStatus;
 pub use self::state::ClusterState;
-use crate::process::published::Published;
-use crate::replication::Replication;
 
 /// Values of `Cluster::completeness`.
 const UNKNOWN: u8 = 0;

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use almandine_cluster::frame::Publish;
-
-use crate::process::buffers::{Account, MemoryCharge};
+use almandine_resources::buffers::{Account, MemoryCharge};
 
 /// Publishers wait while more bytes than this are queued.
 const QUEUED_MAX: usize = 16 << 20;

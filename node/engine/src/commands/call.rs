@@ -2,6 +2,8 @@
 
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, CommandError};
+use almandine_datatypes::Changes;
+use almandine_datatypes::Origin;
 use almandine_protocol::Reply;
 use almandine_storage::{Databases, Rng, Thresholds};
 
@@ -9,8 +11,6 @@ use crate::clients::session::Session;
 use crate::cluster::ClusterState;
 use crate::cluster::databases::require_recorded;
 use crate::commands::{Call, Command, CommandResult, Services};
-use crate::journal::Changes;
-use crate::journal::Origin;
 use crate::node::Mode;
 use crate::node::role_state::RoleState;
 use crate::registries::wait::{NullReply, Wait};

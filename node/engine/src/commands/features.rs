@@ -2,9 +2,9 @@
 
 use almandine_catalog::CommandError;
 use almandine_cluster::version::Feature;
+use almandine_datatypes::Origin;
 
 use super::{CommandResult, NodeCall};
-use crate::journal::Origin;
 
 /// Describes a member of the cluster or group whose release lacks `feature`.
 pub(super) fn older_member(call: &NodeCall<'_>, feature: Feature) -> Option<String> {

@@ -6,6 +6,7 @@ use almandine_catalog::{Cause, Channels, CommandError, Flags, Group, KeyFlags, K
 use almandine_cluster::frame::Publish;
 use almandine_forwarding::state::{Subscription, SubscriptionChange};
 use almandine_protocol::Reply;
+use almandine_resources::moment::steady_ms;
 use almandine_storage::primitives::glob::{Glob, NameFilter};
 
 use super::{Command, CommandResult, NodeCall, Run};
@@ -13,7 +14,6 @@ use crate::clients::session::ReplyMode;
 use crate::cluster::ClusterView;
 use crate::cluster::relay::is_gap_notice;
 use crate::commands::help;
-use crate::process::moment::steady_ms;
 
 fn subscribe(call: &mut NodeCall<'_>) -> CommandResult {
     add_subscriptions(call, Kind::Channel);

@@ -11,6 +11,8 @@ use almandine_cluster::health::{Capabilities, UserLogins};
 use almandine_cluster::site::Report;
 use almandine_cluster::topology::{Change, Site};
 use almandine_datatypes::{Heap, Memory};
+use almandine_journal::journal::Journal;
+use almandine_journal::replication::Replication;
 use almandine_storage::Value;
 use almandine_tls::{Credentials, TlsConfigError};
 
@@ -18,7 +20,6 @@ use super::NodeCall;
 use crate::clients::pause::Pause;
 use crate::clients::{Client, Clients};
 use crate::cluster::{Cluster, ClusterView};
-use crate::journal::Journal;
 use crate::node::audit::Audit;
 use crate::node::effects::EffectSink;
 use crate::node::file_locks::FileLocks;
@@ -28,7 +29,6 @@ use crate::node::persistence::PersistenceStatus;
 use crate::node::rehearsals::Rehearsals;
 use crate::node::role::RoleChange;
 use crate::node::{DebugFlags, Mode, Node, ProcessContext};
-use crate::replication::Replication;
 use crate::report::{Shared, Source};
 use crate::stats::{Baseline, Stats};
 

@@ -2,14 +2,14 @@
 
 use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec, Traits};
 use almandine_cluster::version::Feature;
+use almandine_datatypes::Origin;
 use almandine_datatypes::time_series::{self, ReadOptions};
+use almandine_resources::moment::now_ms;
 use almandine_storage::TimeSeries;
 
 use super::blocking::deadline_after;
 use super::features::require_feature;
 use super::{Command, CommandResult, KeyHandler, NodeCall, Run};
-use crate::journal::Origin;
-use crate::process::moment::now_ms;
 use crate::registries::wait::Wait;
 
 fn run_creating(call: &mut NodeCall<'_>, handler: KeyHandler) -> CommandResult {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use almandine_acl::{Access, Context};
 use almandine_catalog::{Args, Cause, CommandError, CommandId, Flags, Traits, index};
 use almandine_cluster::planted::Bug;
+use almandine_journal::replication::Upstream;
 use almandine_token::Check;
 
 use super::busy_keys::{
@@ -30,7 +31,6 @@ use crate::commands::server::guard_debug;
 use crate::commands::{Command, settings, table};
 use crate::node::effects::Effect;
 use crate::node::login::Presented;
-use crate::replication::Upstream;
 use crate::scripting::busy_text;
 
 pub(super) const NO_REPLICAS: CommandError =

@@ -3,12 +3,12 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use almandine_catalog::params::Params;
+use almandine_resources::buffers::Account;
 
 use super::Core;
 use crate::clients::Peer;
 use crate::clients::reply_limit::client_memory_limit;
 use crate::commands::client;
-use crate::process::buffers::Account;
 use crate::registries::Delivery;
 
 /// Interval between scans of all connections while their buffers are below the limit.

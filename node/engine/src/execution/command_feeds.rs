@@ -3,14 +3,13 @@
 use std::fmt::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use almandine_protocol::quoting;
-
 use almandine_catalog::{Flags, Traits, keys};
+use almandine_journal::replication::Upstream;
+use almandine_protocol::quoting;
 
 use super::Caller;
 use crate::clients::session::TrackingMode;
 use crate::commands::NodeCall;
-use crate::replication::Upstream;
 use crate::scripting::Compound;
 use crate::stats::commandlog;
 

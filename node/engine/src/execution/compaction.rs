@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use almandine_platform::process::resident_memory;
+use almandine_resources::memory;
 use almandine_storage::CompactionPass;
 use almandine_storage::primitives::compaction::{CompactInSteps, Compactor, Cursor};
 
 use super::Core;
-use crate::process::memory;
 use crate::process::scheduler::{Priority, Work};
 
 /// How often the resident size is read while keys change, and otherwise.

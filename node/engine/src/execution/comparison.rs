@@ -1,7 +1,8 @@
 //! Read access to the dataset for the comparison of a replica with its primary.
 
+use almandine_journal::replication::verification::{Dataset, may_change_replicated_keys};
+
 use super::Core;
-use crate::replication::verification::{Dataset, may_change_replicated_keys};
 
 impl Core {
     /// Returns the keys and functions.

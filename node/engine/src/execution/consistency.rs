@@ -7,6 +7,7 @@
 
 use almandine_catalog::{Args, Cause, CommandError, Flags, Traits};
 use almandine_cluster::view::{Down, Redirection};
+use almandine_journal::journal::WriteBarrier;
 
 use super::admission::redirect_to_primary;
 use super::{Core, Journalled};
@@ -14,7 +15,6 @@ use crate::clients::session::Session;
 use crate::cluster::ClusterView;
 use crate::cluster::errors::redirection_error;
 use crate::commands::{Command, table};
-use crate::journal::WriteBarrier;
 
 /// Flags of the commands whose reply depends on the dataset.
 const ACCESSES_DATA: Flags = Flags::READONLY

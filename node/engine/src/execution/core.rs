@@ -13,7 +13,10 @@ use almandine_catalog::events::Class;
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, Flags, OwnedRequest};
 use almandine_cluster::frame::Publish;
+use almandine_datatypes::Origin;
 use almandine_protocol::Reply;
+use almandine_resources::moment::{now_ms, steady_ms};
+use almandine_storage::Disposal;
 
 use super::Keyspace;
 use super::client_eviction::charge_receivers;
@@ -29,17 +32,14 @@ use super::tier::pressure::TierPressure;
 use crate::clients::session::{Session, TrackingMode};
 use crate::cluster::ClusterState;
 use crate::commands::{Command, CommandResult, NodeCall, Run, Services, table, unreadable};
-use crate::journal::Origin;
 use crate::node::Node;
 use crate::node::role_state::RoleState;
-use crate::process::moment::{now_ms, steady_ms};
 use crate::process::scheduler::{Priority, Scheduler, TimeSlice, Work};
 use crate::registries::pubsub::Subscriptions;
 use crate::registries::wait::Wait;
 use crate::registries::{ClientRegistries, Delivery, KeyChange};
 use crate::scripting::{Compound, Scripting};
 use crate::stats::Stats;
-use almandine_storage::Disposal;
 
 pub struct Core {
     pub(super) node: Arc<Node>,

@@ -8,6 +8,7 @@ use almandine_acl::Context;
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::{Args, Cause, CommandError, CommandId, Flags, OwnedRequest, Traits};
 use almandine_protocol::Reply;
+use almandine_resources::moment::Moment;
 use almandine_storage::keyspace::tier::Reads;
 
 use super::Caller;
@@ -24,12 +25,10 @@ use super::requests::{Progress, Requests, Stop};
 use super::routing::{refresh_subscription_count, should_await_role};
 use super::script_journal::journal_scripts;
 use super::tier::spilling;
-
 use super::{Core, Engine, cross_protocol, forwarded};
 use crate::clients::reply_limit::{ReplyLimit, client_memory_limit};
 use crate::clients::session::{Queued, ReplyMode, Session};
 use crate::commands::{Command, Run, table};
-use crate::process::moment::Moment;
 use crate::scripting::Compound;
 
 /// A batch pauses to send its replies once they exceed this size.

@@ -10,13 +10,13 @@
 
 use almandine_catalog::params::{Params, Policy};
 use almandine_datatypes::changes::WriteBuffer;
+use almandine_resources::memory;
 
 use super::Core;
 use super::admission::{Restrictions, Row};
 use super::client_eviction::client_excess;
 use super::own_writes::Writer;
 use super::tier::spilling;
-use crate::process::memory;
 use crate::process::scheduler::{Priority, Work};
 use crate::stats::latency;
 

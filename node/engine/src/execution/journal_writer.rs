@@ -1,8 +1,8 @@
 //! Appends the writes of a batch to the journal, and tracks the offset that its replies must wait for.
 
+use almandine_datatypes::Changes;
 use almandine_datatypes::changes::WriteBuffer;
-
-use crate::journal::{Changes, Journal, Permit};
+use almandine_journal::journal::{Journal, Permit};
 
 /// Writes that have been appended to the journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

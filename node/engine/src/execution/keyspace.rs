@@ -4,8 +4,11 @@
 use almandine_catalog::events::Class;
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, CommandError, Flags};
+use almandine_datatypes::Changes;
+use almandine_datatypes::Origin;
 use almandine_datatypes::cursor::Cursors;
 use almandine_protocol::{Reply, peek_argument};
+use almandine_resources::memory;
 use almandine_storage::keyspace::tier::PartReads;
 use almandine_storage::{Cause, Databases, Kind, LazyCauses, Rng, Thresholds};
 
@@ -13,10 +16,7 @@ use super::prefetch::likely_key;
 use super::victim_pool::{VictimPool, warm_victim};
 use crate::clients::session::{LargeRequest, SplicedValues};
 use crate::commands::{Call, Command, CommandResult, KeyHandler, Memory};
-use crate::journal::Changes;
-use crate::journal::Origin;
 use crate::node::lazyfree::Lazyfree;
-use crate::process::memory;
 use crate::stats::Stats;
 
 /// Evicted values with more elements go to the lazy-free thread. The threshold is high because eviction pauses while

@@ -61,6 +61,8 @@ use std::sync::Arc;
 
 use almandine_catalog::CommandId;
 use almandine_catalog::events::Class;
+use almandine_datatypes::Origin;
+use almandine_resources::moment::Moment;
 pub use requests::{Progress, Requests, Stop};
 
 use self::blocked_clients::BlockedClients;
@@ -72,10 +74,8 @@ pub use self::journal_writer::Journalled;
 pub use self::keyspace::Keyspace;
 pub use self::own_writes::Writer;
 use self::prefetch::Prefetcher;
-use crate::journal::Origin;
 use crate::node::Node;
 use crate::node::role_state::RoleState;
-use crate::process::moment::Moment;
 use crate::registries::pubsub::Subscriptions;
 
 /// The execution core and the components around it.

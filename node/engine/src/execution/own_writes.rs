@@ -1,9 +1,10 @@
 //! The writes that a node makes without a client's request, and the permits for the journal. The table in `admission.rs`
 //! says which conditions stop each writer.
 
+use almandine_journal::journal::Permit;
+
 use super::Core;
 use super::admission::Restrictions;
-use crate::journal::Permit;
 
 /// A source of writes that no admitted request covers.
 #[derive(Debug, Clone, Copy)]

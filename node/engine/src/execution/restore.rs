@@ -2,6 +2,7 @@
 
 use almandine_acl::Context;
 use almandine_catalog::{Args, Cause, CommandError, CommandId, Flags, Traits, index};
+use almandine_datatypes::Origin;
 use almandine_protocol::Reply;
 
 use super::core::Outcome;
@@ -10,7 +11,6 @@ use super::slot_transfer::SlotTransfers;
 use super::{Caller, Core, audit};
 use crate::clients::session::Session;
 use crate::commands::{Command, table};
-use crate::journal::Origin;
 
 pub(super) fn replay(
     core: &mut Core,

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use almandine_journal::replication::{Failover, Step};
+
 use super::{Core, Engine};
 use crate::clients::pause::{PauseScope, Purpose};
 use crate::cluster::ClusterView;
 use crate::node::role::{RoleChange, RoleMessage};
-use crate::replication::{Failover, Step};
 
 impl Core {
     /// Returns the view of the current batch.

@@ -155,18 +155,18 @@ mod tests {
     use std::sync::{Arc, LazyLock};
     use std::time::Instant;
 
+    use almandine_acl::Login;
     use almandine_catalog::params::Params;
     use almandine_protocol::{Batch, Limits, Parser};
+    use almandine_resources::moment::Moment;
 
     use super::*;
     use crate::clients::testing::client;
     use crate::execution::Progress;
     use crate::node::Node;
-    use crate::process::moment::Moment;
     use crate::stats::Stats;
     use crate::stats::commandlog::Kind;
     use crate::stats::commands::Row;
-    use almandine_acl::Login;
 
     thread_local! {
         static CLOCK_READS: Cell<u32> = const { Cell::new(0) };

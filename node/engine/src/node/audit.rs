@@ -4,10 +4,10 @@ use almandine_acl::{self as acl, Context};
 use almandine_audit::{AuditLog, Event, Outcome, Policy, Record, Via, order_of, summary, text};
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, Command, CommandIndex, Handlers};
+use almandine_resources::moment::now_ms;
 
 use super::Node;
 use crate::clients::Client;
-use crate::process::moment::now_ms;
 
 #[derive(Debug)]
 pub struct Audit {
@@ -71,7 +71,12 @@ pub(crate) fn context_name(context: Context) -> Option<&'static str> {
 
 impl Node {
     /// Records a denied request in the ACL log and the audit log.
-    pub(crate) fn record_denial(&self, event: acl::Event, command: &'static str, client: &Client) {
+    pub(crate) fn record_denial(
+        &self,
+        event: almandine_acl::Event,
+        command: &'static str,
+        client: &Client,
+    ) {
         self.audit.add(|| Record {
             event: Event::Denial,
             command: Some(command),

@@ -7,10 +7,10 @@ use almandine_catalog::params::{Params, PasswordHash};
 use almandine_cluster::health::{Capabilities, TierVitals, UserLogins};
 use almandine_cluster::topology::{AckMode, Site};
 use almandine_cluster::view::Verdict;
+use almandine_journal::replication::demands;
 
 use super::Node;
 use crate::cluster::Cluster;
-use crate::replication::demands;
 
 impl Node {
     /// Returns the capabilities without the users, whose digests depend on the receiver.

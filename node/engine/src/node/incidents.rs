@@ -8,13 +8,13 @@ use almandine_cluster::failover::FailoverRecord;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::incident::{Author, Event, Incident};
 use almandine_cluster::topology::Site;
+use almandine_journal::quarantine::QuarantineFile;
+use almandine_resources::moment::now_ms;
 use arc_swap::ArcSwap;
 
 use super::Node;
 use super::effects::Effect;
 use crate::cluster::announced;
-use crate::process::moment::now_ms;
-use crate::quarantine::QuarantineFile;
 
 /// Each kind of event has this limit, so that a flood of one kind does not displace the others.
 const PER_KIND_MAX: usize = 200;

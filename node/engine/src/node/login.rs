@@ -7,11 +7,11 @@ use almandine_audit::{Event, Outcome, Record, text};
 use almandine_catalog::Args;
 use almandine_catalog::params::Params;
 use almandine_forwarding::state::TokenLogin;
+use almandine_resources::moment::now_ms;
 use almandine_token::{Claims, Refusal, Verdict, resembles_token};
 
 use super::Node;
 use super::effects::Effect;
-use crate::process::moment::now_ms;
 
 /// What a client presents. Without a name, a password is the default user's, and a token names its user.
 #[derive(Clone, Copy)]

@@ -3,11 +3,11 @@
 use std::io;
 
 use almandine_cluster::id::NodeId;
+use almandine_journal::journal::Id;
+use almandine_journal::quarantine::{DivergentRange, FileFormat, Quarantine};
 use tracing::warn;
 
 use super::Node;
-use crate::journal::Id;
-use crate::quarantine::{DivergentRange, FileFormat, Quarantine};
 
 impl Node {
     /// Names a part of this node's stream. The node ID is all zeros on a standalone node.

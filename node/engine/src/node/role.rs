@@ -2,7 +2,10 @@
 
 use almandine_catalog::params::Params;
 use almandine_cluster::topology::{Change, ExternalPrimary};
+use almandine_datatypes::Changes;
+use almandine_journal::replication::{Failover, Plan, Upstream};
 use almandine_protocol::Reply;
+use almandine_resources::moment::steady_ms;
 use almandine_storage::{Databases, Rng};
 use tracing::info;
 
@@ -10,11 +13,8 @@ use super::Node;
 use super::effects::{Effect, PersistenceRequest};
 use crate::clients::pause::{FOREVER_MS, PauseScope, Purpose};
 use crate::clients::session::ReplyMode;
-use crate::journal::Changes;
 use crate::node::replication_id;
-use crate::process::moment::steady_ms;
 use crate::registries::ClientRegistries;
-use crate::replication::{Failover, Plan, Upstream};
 use crate::stats::Stats;
 
 /// The first write of a node that is promoted after flushing its data for a full resync that never completed.

@@ -1,11 +1,11 @@
 //! The node's replication role as of the start of a batch, and the limits on writes that follow from it.
 
 use almandine_catalog::params::Params;
+use almandine_journal::replication::RoleStatus;
+use almandine_resources::moment::Moment;
 
 use crate::cluster::{ClusterState, ClusterView};
 use crate::node::Node;
-use crate::process::moment::Moment;
-use crate::replication::RoleStatus;
 
 /// A copy of the shared replication state, so that checking a request reads no atomics.
 #[derive(Debug, Default)]

@@ -1,6 +1,4 @@
-//! Process-level resources: time, memory and file descriptors.
+//! File descriptors, and the time slices of background work.
 
 pub mod open_files;
 pub mod scheduler;
-
-pub use almandine_resources::{buffers, memory, moment, progress, published};

@@ -21,6 +21,7 @@ use std::rc::Rc;
 
 use almandine_catalog::channels::Kind;
 use almandine_forwarding::recent::RecentMessages;
+use almandine_journal::journal::SampleTimes;
 
 pub use self::blocking::{Blocked, Waiter};
 use self::local_ttls::LocalTtls;
@@ -33,7 +34,6 @@ pub use self::tracking::Tracking;
 use self::vector_searches::VectorSearches;
 pub use self::watch::Watches;
 use crate::clients::restore::RestoreLock;
-use crate::journal::SampleTimes;
 
 /// Estimated bytes of the table entries for one watched key, subscription or prefix, without its name.
 const ENTRY_MEMORY: usize = 128;

@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use almandine_datatypes::Changes;
+use almandine_datatypes::Origin;
 use almandine_search::Prefixes;
 use almandine_storage::Databases;
 
@@ -10,8 +12,6 @@ use super::search::Search;
 use super::watch::KeyState;
 use super::{ClientRegistries, Outgoing, Tracking, Watches};
 use crate::clients::Clients;
-use crate::journal::Changes;
-use crate::journal::Origin;
 
 /// Database index and key.
 type Key = (usize, Vec<u8>);

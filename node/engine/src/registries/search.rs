@@ -10,13 +10,13 @@ use almandine_catalog::params::Params;
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::topology::{Settings, SettingsUpdate};
 use almandine_cluster::version::Feature;
+use almandine_resources::buffers::{Account, MemoryCharge};
+use almandine_resources::memory;
 use almandine_search::{Catalog, Chunks, Command, Error, Indexes, Source, Task};
 use futures_channel::oneshot;
 
 use crate::cluster::ClusterView;
 use crate::cluster::search::{catalog_of, update_for};
-use crate::process::buffers::{Account, MemoryCharge};
-use crate::process::memory;
 
 /// The view that the indexes follow, as waiting tasks see it.
 pub(crate) type LatestView = Rc<RefCell<Arc<ClusterView>>>;

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use almandine_catalog::events::Class;
+use almandine_datatypes::Changes;
+use almandine_datatypes::Origin;
 use almandine_storage::{Databases, Layout, List};
 
 use super::ClientRegistries;
 use super::tracking::Options;
 use super::watch::KeyState;
 use crate::clients::{Client, Clients};
-use crate::journal::Changes;
-use crate::journal::Origin;
 
 /// Returns two databases. The first has the key `k`, which expires at 100.
 fn databases() -> Databases {

@@ -4,12 +4,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use almandine_acl::{Accounts, Reason};
 use almandine_catalog::channels::Kind;
+use almandine_journal::replication;
+use almandine_resources::moment::now_ms;
 use almandine_storage::Db;
 
 use super::Source;
 use super::fields::{Fields, Value};
-use crate::process::moment::now_ms;
-use crate::replication;
 use crate::stats::meter::Batches;
 use crate::stats::rates::Rates;
 use crate::stats::traffic::Totals;

@@ -7,12 +7,12 @@ use almandine_audit::AuditLog;
 use almandine_cluster::defect::{Defect, DefectKind};
 use almandine_cluster::health::DiskVitals;
 use almandine_cluster::view::Verdict;
+use almandine_journal::replication::LinkState;
 
 use super::Shared;
 use super::fields::{Fields, Figure};
 use crate::cluster::ClusterView;
 use crate::node::Node;
-use crate::replication::LinkState;
 
 /// Bounds the report of a node that is cut off from a large cluster.
 const DEFECTS_MAX: usize = 16;

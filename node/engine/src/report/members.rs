@@ -9,13 +9,13 @@ use almandine_cluster::id::{NodeId, ShardId};
 use almandine_cluster::machine::Voters;
 use almandine_cluster::topology::{self, Address, Kind, Shard, Topology};
 use almandine_cluster::view::{State, Verdict};
+use almandine_resources::moment::{now_ms, steady_ms};
 
 use super::Shared;
 use super::fields::Fields;
 use crate::clients::pause::Purpose;
 use crate::cluster::bus_counters::DropReason;
 use crate::cluster::{ClusterView, Failovers, Observations};
-use crate::process::moment::{now_ms, steady_ms};
 
 /// The cluster's members as seen by this node.
 #[derive(Debug, Clone)]

@@ -38,6 +38,7 @@ use almandine_cluster::failover::Impairment;
 use almandine_cluster::id::MigrationId;
 use almandine_cluster::incident::Incident;
 use almandine_platform::process::CpuTime;
+use almandine_resources::moment::now_ms;
 use almandine_storage::{Databases, Rng};
 
 use self::clients::Clients;
@@ -54,7 +55,6 @@ use self::settings::SharedSettings;
 use crate::cluster::{Cluster, ClusterView};
 use crate::node::Mode;
 use crate::node::Node;
-use crate::process::moment::now_ms;
 use crate::registries::ClientRegistries;
 use crate::scripting::Scripting;
 use crate::stats::Stats;

@@ -1,9 +1,10 @@
 //! INFO persistence: snapshots and the append-only file.
 
+use almandine_resources::moment::now_ms;
+
 use super::Shared;
 use super::fields::{Fields, Value};
 use crate::node::persistence::{AofStatus, Job, Stage, State};
-use crate::process::moment::now_ms;
 
 #[derive(Debug, Clone)]
 pub struct Persistence {

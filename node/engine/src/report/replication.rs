@@ -3,16 +3,16 @@
 use almandine_cluster::failover::{FailoverRecord, HandoverState};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{Role, Topology};
+use almandine_journal::journal::Journal;
+use almandine_journal::replication::verification::{Healed, Mismatch};
+use almandine_journal::replication::{LinkState, Replica, ReplicaState, Standing, Upstream};
+use almandine_resources::moment::steady_ms;
 
 use super::Shared;
 use super::fields::{Fields, Value};
 use super::site::SiteInfo;
 use crate::cluster::{Cluster, ClusterView};
-use crate::journal::Journal;
 use crate::node::Node;
-use crate::process::moment::steady_ms;
-use crate::replication::verification::{Healed, Mismatch};
-use crate::replication::{LinkState, Replica, ReplicaState, Standing, Upstream};
 
 #[derive(Debug, Clone)]
 pub struct Replication {

@@ -2,12 +2,12 @@
 
 use almandine_cluster::health::SiteLink;
 use almandine_cluster::topology::{MirrorState, SiteCause, SiteRole, Switch, SwitchStage};
+use almandine_journal::replication::{LinkState, ReplicaState};
 
 use super::fields::Fields;
 use super::health::field_text;
 use crate::cluster::ClusterView;
 use crate::node::Node;
-use crate::replication::{LinkState, ReplicaState};
 
 #[derive(Debug, Clone)]
 pub struct SiteInfo {

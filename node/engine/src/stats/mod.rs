@@ -34,6 +34,7 @@ use almandine_catalog::params::Params;
 use almandine_catalog::{Args, CommandError, CommandId, CommandIndex, Description, Flags, keys};
 use almandine_cluster::slot::Slot;
 use almandine_cluster::topology::Homes;
+use almandine_resources::memory;
 use almandine_storage::Databases;
 
 use self::commandlog::CommandLog;
@@ -48,7 +49,6 @@ pub use self::requests::DatabaseRequests;
 use self::slots::SlotStats;
 use self::traffic::Traffic;
 use crate::clients::Client;
-use crate::process::memory;
 
 /// Sampling interval for rates and peak memory.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);

@@ -28,7 +28,6 @@ use std::task::Waker;
 
 use almandine_catalog::params::{AofDurability, JournalLimits};
 pub use almandine_cluster::history::{History, Id};
-pub use almandine_datatypes::{Changes, Origin};
 use almandine_storage::formats::aof::StartPosition;
 
 pub use acks::{ReplyStatus, WriteBarrier};

@@ -3,10 +3,10 @@
 use almandine_cluster::id::NodeId;
 use almandine_cluster::view::Verdict;
 use almandine_engine::cluster::announced;
-use almandine_engine::replication::{LinkState, ReplicaState, Upstream};
 use almandine_engine::report::NodeReport;
 use almandine_engine::report::members::{Member, Members, ShardMembers};
 use almandine_engine::report::replication::ReplicaInfo;
+use almandine_journal::replication::{LinkState, ReplicaState, Upstream};
 use serde::{Serialize, Serializer};
 
 /// A primary and its replicas.

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use almandine_catalog::VERSION;
 use almandine_catalog::params::Policy;
 use almandine_cluster::health::{EndpointVitals, TierVitals, Vitals};
-use almandine_engine::replication::verification::Cause;
-use almandine_engine::replication::{LinkState, Upstream};
 use almandine_engine::report::members::Members;
 use almandine_engine::report::{CommandThreadReport, NodeReport};
+use almandine_journal::replication::verification::Cause;
+use almandine_journal::replication::{LinkState, Upstream};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -1,11 +1,11 @@
 //! The redis_exporter metrics that have labels or combine several INFO fields.
 
 use almandine_catalog::params::Params;
-use almandine_engine::replication::{LinkState, Upstream};
 use almandine_engine::report::commands::{CommandStat, Latency};
 use almandine_engine::report::keyspace::{ClusterDatabases, Database};
 use almandine_engine::report::replication::ReplicaInfo;
 use almandine_engine::report::{CommandThreadReport, NodeReport};
+use almandine_journal::replication::{LinkState, Upstream};
 use almandine_platform::process;
 
 use super::exposition::{Exposition, Kind};

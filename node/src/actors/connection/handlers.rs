@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use actix::{ActorContext, Context, Handler};
 use almandine_engine::clients::{AfterDelivery, Payload};
-use almandine_engine::process::moment::now_ms;
+use almandine_resources::moment::now_ms;
 
 use super::messages::{Deliver, Kill, Move};
 use super::{ConnectionActor, State, consumed_bytes};

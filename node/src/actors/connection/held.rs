@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use almandine_catalog::params::AofDurability;
-use almandine_engine::journal::{Journal, ReplyStatus, WriteBarrier};
+use almandine_journal::journal::{Journal, ReplyStatus, WriteBarrier};
 
 use super::outbox::Chunk;
 use super::uncertain;

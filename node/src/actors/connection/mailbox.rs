@@ -3,7 +3,7 @@
 use actix::dev::ToEnvelope;
 use actix::{Actor, Addr, Handler, Recipient};
 use almandine_engine::clients::{AfterDelivery, Mailbox, Payload};
-use almandine_engine::journal::WriteBarrier;
+use almandine_journal::journal::WriteBarrier;
 
 use super::ConnectionActor;
 use super::messages::{Deliver, Kill, Move};

@@ -4,8 +4,8 @@
 use std::sync::atomic::Ordering;
 
 use almandine_engine::clients::reply_limit::client_memory_limit;
-use almandine_engine::process::buffers::{Account, MemoryCharge};
 use almandine_protocol::Limits;
+use almandine_resources::buffers::{Account, MemoryCharge};
 use tracing::debug;
 
 use super::ConnectionActor;

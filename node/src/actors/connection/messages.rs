@@ -1,13 +1,13 @@
 //! Messages to and from `ConnectionActor`.
 
 use actix::Message;
+use almandine_acl::Login;
 use almandine_cluster::id::NodeId;
-use almandine_engine::acl::Login;
 use almandine_engine::clients::{AfterDelivery, Identity, Payload, Profile};
-use almandine_engine::journal::WriteBarrier;
-use almandine_engine::process::buffers::{Account, MemoryCharge};
-use almandine_engine::replication::SyncRequest;
+use almandine_journal::journal::WriteBarrier;
+use almandine_journal::replication::SyncRequest;
 use almandine_platform::net::OwnedSocket;
+use almandine_resources::buffers::{Account, MemoryCharge};
 use almandine_tls::Session;
 
 use super::workers::ConnectionPermit;

@@ -51,10 +51,10 @@ use almandine_engine::clients::Client;
 use almandine_engine::clients::session::{LinkRequest, Session};
 use almandine_engine::execution::{Progress, Requests, Stop};
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::now_ms;
 use almandine_engine::stats::bump;
 use almandine_engine::stats::traffic::ThreadCounters;
 use almandine_protocol::{Limits, Parser, Reply};
+use almandine_resources::moment::now_ms;
 use tokio::sync::oneshot;
 
 use self::held::HeldReplies;

@@ -10,7 +10,7 @@ use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use almandine_engine::clients::pause::Paused;
 use almandine_engine::clients::session::Session;
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::steady_ms;
+use almandine_resources::moment::steady_ms;
 
 use super::{ConnectionActor, State};
 

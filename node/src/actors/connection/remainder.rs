@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context as Task, Poll};
 
 use actix::Context;
-use almandine_engine::process::moment::now_ms;
+use almandine_resources::moment::now_ms;
 
 use super::scratch::{READ_BUFFER, Scratch};
 use super::socket::Bytes;

@@ -9,10 +9,10 @@ use std::task::Context as Task;
 use almandine_catalog::params::{AofDurability, OutputLimit};
 use almandine_engine::clients::Payload;
 use almandine_engine::cluster::Cluster;
-use almandine_engine::journal::{ReplyStatus, WriteBarrier};
-use almandine_engine::process::moment::now_ms;
 use almandine_engine::stats::bump;
+use almandine_journal::journal::{ReplyStatus, WriteBarrier};
 use almandine_protocol::Limits;
+use almandine_resources::moment::now_ms;
 use almandine_storage::SharedBytes;
 use tracing::debug;
 

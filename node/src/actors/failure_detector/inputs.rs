@@ -12,9 +12,9 @@ use almandine_cluster::failover::{
 use almandine_cluster::topology::AckMode;
 use almandine_engine::cluster::announced;
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::{now_ms, steady_ms};
-use almandine_engine::replication::LinkState;
-use almandine_engine::replication::ReplicaState;
+use almandine_journal::replication::LinkState;
+use almandine_journal::replication::ReplicaState;
+use almandine_resources::moment::{now_ms, steady_ms};
 
 /// Time without progress after which `cluster-stall-timeout` starts to run.
 const STALL_THRESHOLD_MS: u64 = 500;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use almandine_cluster::dataset::Contents;
 use almandine_cluster::id::NodeId;
 use almandine_engine::cluster::Cluster;
-use almandine_engine::replication::{Replica, Replication, Standing};
+use almandine_journal::replication::{Replica, Replication, Standing};
 
 /// Returns the state of the node's data, or `None` while it is loading.
 pub(super) fn contents(cluster: &Cluster, replication: &Replication) -> Option<Contents> {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Addr, MailboxError};
+use almandine_acl::User;
 use almandine_cluster::id::NodeId;
-use almandine_engine::acl::User;
 use almandine_engine::report::NodeReport;
 use almandine_engine::report::diagnosis::Diagnosis;
 use almandine_monitoring::console::diagnosis::{self, Findings, Outcome, Viewer};

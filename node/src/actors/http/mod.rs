@@ -30,12 +30,12 @@ use std::time::{Duration, Instant};
 use actix::{Actor, ActorContext, Addr, AsyncContext, Context, WrapFuture};
 use almandine_catalog::params::Params;
 use almandine_engine::node::Node;
-use almandine_engine::process::memory;
 use almandine_engine::report::{Detail, NodeReport};
 use almandine_monitoring::console::Console;
 use almandine_monitoring::history::History;
 use almandine_platform::net::register_listener;
 use almandine_platform::process;
+use almandine_resources::memory;
 use tokio::net::TcpListener;
 use tracing::{info, warn};
 

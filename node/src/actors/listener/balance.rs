@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use almandine_engine::clients::Client;
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::now_ms;
 use almandine_platform::process;
+use almandine_resources::moment::now_ms;
 use tracing::debug;
 
 use crate::actors::connection::workers::Worker;

@@ -22,14 +22,14 @@ use std::time::Duration;
 use actix::{
     Actor, ActorContext, AsyncContext, Context, Handler, Recipient, SpawnHandle, WrapFuture,
 };
+use almandine_acl::Login;
 use almandine_audit::Via;
 use almandine_catalog::params::Params;
-use almandine_engine::acl::Login;
 use almandine_engine::clients::session::Session;
 use almandine_engine::clients::{Client, Identity};
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::now_ms;
 use almandine_platform::net::{self, OwnedSocket, UnixListener, register_listener, socket_id};
+use almandine_resources::moment::now_ms;
 use almandine_storage::formats::disk::spare::{self, is_out_of_files};
 use socket2::{Socket as RawSocket, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};

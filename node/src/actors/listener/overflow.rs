@@ -10,8 +10,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use almandine_engine::clients::{Client, Clients, Peer};
-use almandine_engine::process::moment::now_ms;
 use almandine_engine::process::open_files::{RESERVED_CONNECTIONS, WAITING_CONNECTIONS};
+use almandine_resources::moment::now_ms;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;

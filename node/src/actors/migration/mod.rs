@@ -28,7 +28,7 @@ use almandine_cluster::topology::{Attempt, Change, MigrationChange, MigrationPha
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::execution::slot_transfer::{TransferError, TransferStep};
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::now_ms;
+use almandine_resources::moment::now_ms;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};

@@ -11,7 +11,7 @@
 use std::time::{Duration, Instant};
 
 use actix::{Actor, ActorFutureExt, Addr, AsyncContext, Context, WrapFuture};
-use almandine_engine::process::moment::now_ms;
+use almandine_resources::moment::now_ms;
 use tracing::{error, info};
 
 use super::NodeActor;

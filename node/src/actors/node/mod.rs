@@ -20,10 +20,10 @@ use std::time::Instant;
 use actix::{Actor, Addr, Arbiter, AsyncContext, Context, Handler, SpawnHandle, System};
 use actix_rt::ArbiterHandle;
 use almandine_engine::execution::loader;
-use almandine_engine::journal::History;
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::ShutdownParams;
-use almandine_engine::process::moment::steady_ms;
+use almandine_journal::journal::History;
+use almandine_resources::moment::steady_ms;
 use almandine_storage::formats::aof::{Coverage, IdSpan, Manifest};
 use tracing::{error, info, warn};
 

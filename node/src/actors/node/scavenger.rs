@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use actix::{AsyncContext, Context, System};
 use almandine_engine::node::Node;
-use almandine_engine::process::memory;
 use almandine_platform::process::resident_memory;
+use almandine_resources::memory;
 use tracing::warn;
 
 use super::NodeActor;

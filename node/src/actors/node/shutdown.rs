@@ -13,7 +13,7 @@ use almandine_catalog::params::ShutdownOptions;
 use almandine_cluster::failover::ShutdownOutcome;
 use almandine_engine::clients::pause::{FOREVER_MS, PauseScope, Purpose};
 use almandine_engine::node::effects::{Shutdown, ShutdownParams};
-use almandine_engine::process::moment::steady_ms;
+use almandine_resources::moment::steady_ms;
 use tracing::{error, info, warn};
 
 use super::NodeActor;

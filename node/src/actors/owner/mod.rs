@@ -17,14 +17,14 @@ use std::task::{Poll, ready};
 use std::time::Duration;
 
 use actix::{Actor, Context, Handler, Message};
+use almandine_acl::Login;
 use almandine_catalog::OwnedRequest;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::view::Verdict;
-use almandine_engine::acl::{self, Login};
 use almandine_engine::commands::table;
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::now_ms;
 use almandine_forwarding::wire::{Hello, Request, Response};
+use almandine_resources::moment::now_ms;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::PollSender;
@@ -166,7 +166,7 @@ async fn wait_until_revoked(node: &Node, mut login: Login, expires_ms: Option<i6
         table::index()
             .find_canonical(name.as_bytes())
             .is_some_and(|id| {
-                let request = acl::Request {
+                let request = almandine_acl::Request {
                     id,
                     args: request.args(),
                     db: 0,

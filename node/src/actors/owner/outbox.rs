@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::task::Waker;
 
-use almandine_engine::journal::{ReplyStatus, WriteBarrier};
 use almandine_engine::node::Node;
 use almandine_forwarding::wire::{AttachmentId, Event, Obstacle, Response};
+use almandine_journal::journal::{ReplyStatus, WriteBarrier};
 
 use super::ready::Ready;
 use super::transport::{Delivery, InTransit};

@@ -11,13 +11,13 @@ use almandine_engine::clients::session::Session;
 use almandine_engine::clients::{AfterDelivery, Mailbox, Payload};
 use almandine_engine::execution::Requests;
 use almandine_engine::execution::forwarded::Step;
-use almandine_engine::journal::WriteBarrier;
 use almandine_engine::node::Node;
 use almandine_engine::stats::bump;
 use almandine_forwarding::wire::{
     Access, Answer, Attach, AttachmentId, Batch, End, Event, Obstacle, Outcome, REVISION,
     REVISION_QUERY, Request, Response, Status,
 };
+use almandine_journal::journal::WriteBarrier;
 use almandine_protocol::{Limits, Parser};
 use bytes::Bytes;
 use tokio::sync::mpsc;

@@ -7,8 +7,8 @@ use std::cell::Cell;
 use std::io;
 use std::time::Duration;
 
-use almandine_engine::process::buffers::{Account, MemoryCharge};
 use almandine_forwarding::wire::{Request, Response, decode_all, encode};
+use almandine_resources::buffers::{Account, MemoryCharge};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

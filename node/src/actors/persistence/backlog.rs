@@ -6,8 +6,8 @@
 use std::fs::{self};
 use std::io::{self};
 
-use almandine_engine::journal::Id;
 use almandine_engine::node::Node;
+use almandine_journal::journal::Id;
 use almandine_storage::formats::disk::replace_file;
 
 fn path(node: &Node) -> String {

@@ -16,7 +16,7 @@ use almandine_cluster::bootstrap::BackupSlots;
 use almandine_engine::node::Node;
 use almandine_engine::node::file_locks::{BACKUP_AOF_NAME, DataFile};
 use almandine_engine::node::persistence::{Backup, Stage};
-use almandine_engine::process::moment::now_ms;
+use almandine_resources::moment::now_ms;
 use almandine_storage::formats::aof::{LogError, Manifest, StartPosition};
 use almandine_storage::formats::disk::{Disk, DiskDir, DiskFile, RealDisk};
 use tracing::{error, info, warn};

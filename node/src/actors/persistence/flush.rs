@@ -7,7 +7,7 @@
 use std::time::Instant;
 
 use actix::{AsyncContext, Context, Handler};
-use almandine_engine::process::moment::now_ms;
+use almandine_resources::moment::now_ms;
 use tracing::{error, info};
 
 use super::machine::{Machine, Reason};

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use almandine_catalog::params::Params;
-use almandine_engine::quarantine::Quarantine;
+use almandine_journal::quarantine::Quarantine;
 use almandine_storage::formats::aof::{is_temporary_base, is_unlisted_increment};
 use tracing::{info, warn};
 

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 
 use actix::{Context, Handler};
-use almandine_engine::journal::{AofSegment, History};
 use almandine_engine::node::Node;
+use almandine_journal::journal::{AofSegment, History};
 use almandine_storage::formats::aof::{IdSpan, Log, LogError};
 use almandine_storage::formats::disk::spare::is_out_of_files;
 use almandine_storage::formats::disk::{Disk, RealDisk};

@@ -9,7 +9,7 @@ use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::node::PersistenceFailure;
 use almandine_engine::node::effects::PersistenceRequest;
 use almandine_engine::node::persistence::State;
-use almandine_engine::process::moment::now_ms;
+use almandine_resources::moment::now_ms;
 use almandine_storage::formats::aof::Log;
 use almandine_storage::formats::disk::{Disk, RealDisk};
 use tracing::{error, info};

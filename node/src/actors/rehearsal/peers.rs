@@ -13,7 +13,7 @@ use almandine_cluster::id::NodeId;
 use almandine_cluster::view::Verdict;
 use almandine_engine::cluster::{Cluster, ClusterView, announced};
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::now_ms;
+use almandine_resources::moment::now_ms;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 

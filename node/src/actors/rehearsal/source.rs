@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use almandine_acl::{AclSnapshot, Defaults};
 use almandine_catalog::params::{Params, Successor};
 use almandine_cluster::health::{Capabilities, UserLogins};
 use almandine_cluster::site::parse_users;
 use almandine_cluster::topology::{SettingKind, Site};
-use almandine_engine::acl::{AclSnapshot, Defaults};
 use almandine_engine::commands::table;
 use almandine_engine::node::Node;
-use almandine_engine::replication::demands;
+use almandine_journal::replication::demands;
 use almandine_protocol::{Value, info_field};
 
 use super::site::Answer;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use almandine_catalog::{Args, KeyFlags, keys};
 use almandine_engine::commands::table;
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::now_ms;
-use almandine_engine::quarantine::{AffectedKeys, Quarantine, QuarantineFile, States};
-use almandine_engine::replication::verification::{ColdValues, Dataset};
+use almandine_journal::quarantine::{AffectedKeys, Quarantine, QuarantineFile, States};
+use almandine_journal::replication::verification::{ColdValues, Dataset};
+use almandine_resources::moment::now_ms;
 use tracing::warn;
 
 use super::disk::run_blocking;

@@ -31,11 +31,11 @@ use std::time::Duration;
 
 use actix::{Actor, Addr, AsyncContext, Context, Handler};
 use almandine_engine::execution::Writer;
-use almandine_engine::journal::Permit;
 use almandine_engine::node::Node;
 use almandine_engine::node::replication_id;
-use almandine_engine::process::moment::steady_ms;
-use almandine_engine::replication::{Failover, Upstream};
+use almandine_journal::journal::Permit;
+use almandine_journal::replication::{Failover, Upstream};
+use almandine_resources::moment::steady_ms;
 use tokio::sync::Notify;
 use tracing::{error, info};
 

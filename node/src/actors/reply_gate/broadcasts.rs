@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use almandine_cluster::frame::Publish;
-use almandine_engine::journal::{ReplyStatus, WriteBarrier};
+use almandine_journal::journal::{ReplyStatus, WriteBarrier};
 use tracing::warn;
 
 /// The maximum number of bytes held. A publisher that waits for its replies is slowed down long before this.

@@ -19,8 +19,8 @@ use std::time::{Duration, Instant};
 use actix::{Actor, AsyncContext, Context, Handler, Recipient};
 use almandine_cluster::frame::Publish;
 use almandine_engine::cluster::relay::gap_notice;
-use almandine_engine::journal::{ReplyStatus, WriteBarrier};
 use almandine_engine::node::Node;
+use almandine_journal::journal::{ReplyStatus, WriteBarrier};
 
 use self::broadcasts::HeldBroadcasts;
 use self::messages::Advanced;

@@ -11,12 +11,11 @@ use std::time::Duration;
 use almandine_catalog::params::OutputLimit;
 use almandine_engine::clients::{Client, Identity};
 use almandine_engine::execution::Requests;
-use almandine_engine::process::moment::now_ms;
 use almandine_engine::stats::bump;
 use almandine_protocol::{Batch, Limits, Parser, Reply, Version};
+use almandine_resources::moment::now_ms;
 use almandine_sentinel::{Port, PortClient};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
-
 use tokio::time::timeout;
 use tracing::debug;
 

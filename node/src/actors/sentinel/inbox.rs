@@ -1,7 +1,7 @@
 //! Delivers pub/sub messages and CLIENT KILL to a Sentinel connection.
 
 use almandine_engine::clients::{AfterDelivery, Mailbox, Payload};
-use almandine_engine::journal::WriteBarrier;
+use almandine_journal::journal::WriteBarrier;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

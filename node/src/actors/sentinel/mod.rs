@@ -23,8 +23,8 @@ use std::time::Duration;
 use actix::{Actor, AsyncContext, Context, Handler, SpawnHandle, WrapFuture};
 use almandine_catalog::params::Params;
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::now_ms;
 use almandine_platform::net::register_listener;
+use almandine_resources::moment::now_ms;
 use tokio::net::TcpListener;
 use tracing::{info, warn};
 

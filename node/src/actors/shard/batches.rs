@@ -4,8 +4,8 @@ use actix::{Context, Handler};
 use almandine_engine::clients::session::TrackingMode;
 use almandine_engine::execution::round::{RoundBatch, RoundOutcome};
 use almandine_engine::execution::{Requests, Stop};
-use almandine_engine::journal::WriteBarrier;
-use almandine_engine::process::moment::Moment;
+use almandine_journal::journal::WriteBarrier;
+use almandine_resources::moment::Moment;
 
 use super::handle::LocalEngine;
 use super::messages::{

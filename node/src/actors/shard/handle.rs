@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 use almandine_engine::clients::session::Session;
 use almandine_engine::execution::forwarded::Step;
 use almandine_engine::execution::{Engine, Journalled, Progress, Requests};
-use almandine_engine::journal::WriteBarrier;
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::Moment;
 use almandine_engine::registries::Delivery;
 use almandine_forwarding::wire::Batch;
+use almandine_journal::journal::WriteBarrier;
+use almandine_resources::moment::Moment;
 use tokio::sync::Notify;
 
 use super::messages::ExecuteBatches;

@@ -14,11 +14,11 @@ use almandine_engine::execution::replica_stream::FullResync;
 use almandine_engine::execution::role_notice::RoleNotice;
 use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::execution::{Progress, Stop, loader};
-use almandine_engine::journal::{History, Id, WriteBarrier};
 use almandine_engine::node::role::RoleMessage;
-use almandine_engine::replication::Incompatibility;
 use almandine_engine::report::diagnosis::Diagnosis;
 use almandine_engine::report::{CommandThreadReport, Detail};
+use almandine_journal::journal::{History, Id, WriteBarrier};
+use almandine_journal::replication::Incompatibility;
 pub use almandine_link::attempt::Preserved;
 use almandine_protocol::Batch;
 use almandine_storage::keyspace::tier::Unreadable;
@@ -377,7 +377,7 @@ pub struct ChangeRole(pub RoleMessage);
 pub struct PauseWrites {
     /// Identifies the pause in the reply.
     pub round: SeqNo,
-    /// See [`steady_ms`](almandine_engine::process::moment::steady_ms).
+    /// See [`steady_ms`](almandine_resources::moment::steady_ms).
     pub until_ms: i64,
     pub reply_to: Recipient<WritesPaused>,
 }

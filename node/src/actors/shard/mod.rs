@@ -32,10 +32,10 @@ use almandine_engine::clients::session::Session;
 use almandine_engine::execution::Engine;
 use almandine_engine::execution::loader::{self, Loader};
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::{Moment, steady_ms};
-use almandine_engine::replication::Tick;
 use almandine_engine::report::CommandThreadReport;
 use almandine_engine::report::diagnosis::Diagnosis;
+use almandine_journal::replication::Tick;
+use almandine_resources::moment::{Moment, steady_ms};
 use tracing::error;
 
 use self::handle::LocalEngine;

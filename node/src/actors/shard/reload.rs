@@ -4,7 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use actix::{Context, Handler};
-use almandine_engine::process::moment::Moment;
+use almandine_resources::moment::Moment;
 use tracing::{error, info};
 
 use super::ShardActor;

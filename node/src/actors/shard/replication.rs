@@ -9,7 +9,7 @@ use almandine_engine::clients::pause::Purpose;
 use almandine_engine::execution::Engine;
 use almandine_engine::execution::replica_stream::Refill;
 use almandine_engine::node::role::RoleMessage;
-use almandine_engine::process::moment::Moment;
+use almandine_resources::moment::Moment;
 
 use super::ShardActor;
 use super::handle::LocalEngine;

@@ -3,7 +3,7 @@
 
 use actix::{Context, Handler};
 use almandine_engine::node::role::RoleMessage;
-use almandine_engine::process::moment::Moment;
+use almandine_resources::moment::Moment;
 use tracing::{error, info};
 
 use super::ShardActor;

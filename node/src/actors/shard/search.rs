@@ -7,9 +7,9 @@ use std::task::{Poll, Wake};
 use actix::{Context, Handler, Message};
 use almandine_engine::cluster::search::Inquiry;
 use almandine_engine::execution::search::Outgoing;
-use almandine_engine::journal::{ReplyStatus, WriteBarrier};
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::Moment;
+use almandine_journal::journal::{ReplyStatus, WriteBarrier};
+use almandine_resources::moment::Moment;
 use tokio::sync::Notify;
 
 use super::ShardActor;

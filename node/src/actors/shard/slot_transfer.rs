@@ -9,9 +9,9 @@ use almandine_cluster::id::MigrationId;
 use almandine_cluster::topology::{Attempt, Confirmed};
 use almandine_engine::execution::slot_transfer::{Checkpoint, Chunk, ExportStage, TransferStep};
 use almandine_engine::execution::{Engine, Requests};
-use almandine_engine::process::moment::Moment;
 use almandine_engine::process::scheduler::{Priority, Work};
 use almandine_protocol::Batch;
+use almandine_resources::moment::Moment;
 
 use super::ShardActor;
 

@@ -16,9 +16,9 @@ use actix::{AsyncContext, Context, Handler};
 use almandine_engine::execution::Core;
 use almandine_engine::execution::eviction::snapshot_buffer_limit;
 use almandine_engine::execution::snapshot::{Purpose, Slice};
-use almandine_engine::process::buffers::{Account, MemoryCharge};
-use almandine_engine::process::moment::Moment;
 use almandine_engine::process::scheduler::{Priority, Work};
+use almandine_resources::buffers::{Account, MemoryCharge};
+use almandine_resources::moment::Moment;
 use almandine_storage::keyspace::tier::Unreadable;
 
 use super::ShardActor;

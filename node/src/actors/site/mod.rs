@@ -23,7 +23,7 @@ use almandine_engine::cluster::{Cluster, ClusterView};
 use almandine_engine::execution::Engine;
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::Effect;
-use almandine_engine::process::moment::{now_ms, steady_ms};
+use almandine_resources::moment::{now_ms, steady_ms};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::{info, warn};

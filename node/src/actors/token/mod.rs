@@ -16,8 +16,8 @@ use actix::{
     Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, SpawnHandle, WrapFuture,
 };
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::now_ms;
 use almandine_platform::process;
+use almandine_resources::moment::now_ms;
 use almandine_token::{Check, KeySet, Verdict};
 use tokio::task::yield_now;
 use tracing::{info, warn};

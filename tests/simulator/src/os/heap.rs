@@ -9,7 +9,7 @@ use std::ptr;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-use almandine_engine::process::memory::Counting;
+use almandine_resources::memory::Counting;
 
 use super::IS_INSIDE;
 

@@ -10,6 +10,7 @@ mod tracking;
 use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;
+use almandine_resources::moment::steady_ms;
 
 pub(super) use self::entries::CLIENT;
 pub(super) use self::kill::disconnect;
@@ -18,7 +19,6 @@ pub(crate) use self::list::describe;
 use super::{CommandResult, NodeCall};
 use crate::clients::pause::{PauseScope, Purpose};
 use crate::clients::session::ReplyMode;
-use crate::process::moment::steady_ms;
 use crate::registries::Waiter;
 
 pub(in crate::commands) fn id(call: &mut NodeCall<'_>) -> CommandResult {

@@ -6,12 +6,12 @@ use std::io;
 use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Args, CommandError};
 use almandine_cluster::view::ReplyValue;
+use almandine_journal::quarantine::{FileFormat, Quarantine, QuarantineFile, States};
 
 use super::require_raft_member;
 use super::show::write;
 use crate::commands::settings::rights;
 use crate::commands::{CommandResult, NodeCall, write_bulks};
-use crate::quarantine::{FileFormat, Quarantine, QuarantineFile, States};
 
 /// Default number of requests that SHOW returns.
 const DEFAULT_COUNT: usize = 100;

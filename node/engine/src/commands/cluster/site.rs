@@ -7,6 +7,7 @@ use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Cause, CommandError, Flags};
 use almandine_cluster::site::Report;
 use almandine_cluster::topology::{ExternalPrimary, PeerKind, SiteChange, SiteRefusal};
+use almandine_journal::replication::Reader;
 
 use super::entries::{MUTATION, entry};
 use super::{DISABLED, propose};
@@ -16,7 +17,6 @@ use crate::cluster::{ClusterView, DrainState};
 use crate::commands::settings::rights;
 use crate::commands::{Command, CommandResult, NodeCall};
 use crate::node::effects::Effect;
-use crate::replication::Reader;
 
 const FLAGS: Flags = MUTATION.union(Flags::NOSCRIPT).union(Flags::NO_MULTI);
 

@@ -227,11 +227,11 @@ pub(super) const RESTORE_ASKING: Command = Command {
 #[cfg(test)]
 mod tests {
     use almandine_cluster::version::Feature;
+    use almandine_datatypes::Origin;
 
     use super::rdb;
     use crate::cluster::testing::{cluster_view, node};
     use crate::commands::testing::Fixture;
-    use crate::journal::Origin;
 
     /// `10`, as Redis 7.0 and Redis 8.2 dump it.
     const TEN: &str = r#""\x00\xc0\n\n\x00n\x9fWE\x0e\xaec\xbb""#;

@@ -1,12 +1,12 @@
 //! FAILOVER: a switchover (planned failover) from this primary to one of its replicas.
 
 use almandine_catalog::CommandError;
+use almandine_journal::replication::{Plan, ReplicaState};
+use almandine_resources::moment::steady_ms;
 
 use super::group;
 use crate::commands::{CommandResult, NodeCall};
 use crate::node::effects::Effect;
-use crate::process::moment::steady_ms;
-use crate::replication::{Plan, ReplicaState};
 
 pub(super) fn failover(call: &mut NodeCall<'_>) -> CommandResult {
     if call.services.mode().is_cluster() {

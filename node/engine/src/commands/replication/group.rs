@@ -16,14 +16,14 @@ use almandine_catalog::CommandError;
 use almandine_cluster::failover::HandoverState;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{Change, ExternalPrimary, Site, SiteRefusal, Topology};
+use almandine_journal::replication::{Plan, SourceGroup};
+use almandine_resources::moment::steady_ms;
 
 use crate::cluster::Cluster;
 use crate::cluster::change::{ClusterChange, Force};
 use crate::cluster::errors::refusal_error;
 use crate::commands::{CommandResult, NodeCall};
 use crate::node::effects::{Effect, SwitchoverRequest};
-use crate::process::moment::steady_ms;
-use crate::replication::{Plan, SourceGroup};
 
 const NO_GROUP: CommandError =
     CommandError::new("ERR This instance is not a member of a replication group");

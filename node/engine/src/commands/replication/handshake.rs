@@ -4,14 +4,16 @@
 
 use almandine_catalog::{Cause, CommandError};
 use almandine_cluster::id::NodeId;
+use almandine_journal::journal::{History, Id};
+use almandine_journal::replication::{
+    LinkState, RdbContents, Reader, ReplconfOptions, SyncKind, SyncRequest,
+};
 use almandine_protocol::number;
+use almandine_resources::moment::steady_ms;
 
 use crate::clients::session::LinkRequest;
 use crate::commands::{CommandResult, NodeCall};
-use crate::journal::{History, Id};
 use crate::node::role::RoleMessage;
-use crate::process::moment::steady_ms;
-use crate::replication::{LinkState, RdbContents, Reader, ReplconfOptions, SyncKind, SyncRequest};
 
 /// Length limit in bytes for the address that a replica announces.
 const ADDRESS_MAX: usize = 256;

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use almandine_acl::member;
 use almandine_catalog::CommandError;
 use almandine_cluster::health::UserLogins;
+use almandine_journal::replication::demands::Demands;
 
 use crate::commands::{CommandResult, NodeCall};
-use crate::replication::demands::Demands;
 
 /// Keeps the reply within the size that a replica reads.
 const LACKING_USERS_MAX: usize = 1000;

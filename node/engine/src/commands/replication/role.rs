@@ -1,7 +1,8 @@
 //! ROLE: reports the node's replication role.
 
+use almandine_journal::replication::{LinkState, ReplicaState};
+
 use crate::commands::{CommandResult, NodeCall};
-use crate::replication::{LinkState, ReplicaState};
 
 pub(super) fn role(call: &mut NodeCall<'_>) -> CommandResult {
     let upstream = call.services.replication().upstream();

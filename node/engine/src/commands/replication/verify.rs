@@ -2,10 +2,10 @@
 //! `REPLCONF VERIFY DISMISS` ends the alert for a mismatch that has healed.
 
 use almandine_catalog::CommandError;
+use almandine_journal::replication::verification::RunResult;
 
 use crate::commands::{CommandResult, NodeCall};
 use crate::node::effects::Effect;
-use crate::replication::verification::RunResult;
 
 pub(super) fn verify(call: &mut NodeCall<'_>) -> CommandResult {
     if call.args.len() != 3 {

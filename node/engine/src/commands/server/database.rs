@@ -4,10 +4,10 @@ use std::sync::{Arc, mpsc};
 
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::{Acl, ArgNote, CommandError, Flags, Group, REDIS_VERSION};
+use almandine_journal::journal::import::write_position;
 use almandine_storage::formats::rdb::RdbBuilder;
 
 use crate::commands::{Command, CommandResult, NodeCall, Run};
-use crate::journal::import::write_position;
 use crate::node::effects::{Effect, EffectSink, EmptySnapshot, PersistenceRequest};
 use crate::node::replication_id;
 use crate::registries::KeyChange;

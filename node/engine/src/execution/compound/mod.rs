@@ -15,6 +15,7 @@ use almandine_catalog::stream::ABORT_TAG;
 use almandine_catalog::{Args, CommandError};
 use almandine_lua::{LogLevel, LuaVm, Step};
 use almandine_protocol::{Reply, Version};
+use almandine_resources::moment::Moment;
 use tracing::{debug, info, warn};
 
 use super::audit;
@@ -28,7 +29,6 @@ use super::{Caller, Core, Engine, restore};
 use crate::clients::reply_limit::ReplyLimit;
 use crate::clients::session::{Queued, Session};
 use crate::commands::table;
-use crate::process::moment::Moment;
 use crate::registries::wait::Wait;
 use crate::scripting::{BusyScript, Compound, Script};
 use crate::stats::ExecutedCommand;

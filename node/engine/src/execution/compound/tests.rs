@@ -9,13 +9,13 @@ use almandine_acl::Login;
 use almandine_catalog::OwnedRequest;
 use almandine_catalog::params::Params;
 use almandine_protocol::{Batch, Limits, Parser};
+use almandine_resources::moment::Moment;
 
 use super::*;
 use crate::clients::testing::client;
 use crate::commands::table;
 use crate::execution::{Requests, Stop};
 use crate::node::Node;
-use crate::process::moment::Moment;
 
 struct Fixture {
     engine: Engine,
@@ -211,7 +211,12 @@ fn role_change_aborts_script() {
 #[test]
 fn replicas_are_detached_before_an_interrupted_script_is_journaled() {
     let mut fixture = Fixture::new();
-    let replica = std::sync::Arc::new(crate::replication::Replica::new(1, "::1".into(), 1, None));
+    let replica = std::sync::Arc::new(almandine_journal::replication::Replica::new(
+        1,
+        "::1".into(),
+        1,
+        None,
+    ));
     fixture.engine.core.node.replication.add(replica.clone());
     fixture.run_as(
         &mut Session::new(client(7), Login::internal()),

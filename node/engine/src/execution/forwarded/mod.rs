@@ -18,6 +18,7 @@ use almandine_cluster::topology::{Shard, Topology};
 use almandine_forwarding::policy::{Effects, Policies};
 use almandine_forwarding::receipts::{Lookup, Receipts};
 use almandine_forwarding::wire::{self, Answer, Batch, End, Mode, Outcome, StreamIds};
+use almandine_resources::buffers::{Account, MemoryCharge};
 use tracing::info;
 
 use self::former_users::FormerUsers;
@@ -28,7 +29,6 @@ use crate::clients::session::Session;
 use crate::cluster::relay::gap_notice;
 use crate::commands::{Command, table};
 use crate::node::Node;
-use crate::process::buffers::{Account, MemoryCharge};
 
 /// A write starts a new batch after this many bytes of replies, which its receipt would have to repeat.
 const REPLIES_BEFORE_WRITE_MAX: usize = 16 << 10;

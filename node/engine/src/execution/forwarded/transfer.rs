@@ -243,7 +243,7 @@ fn is_allowed(session: &Session, words: &[&[u8]]) -> bool {
     let request = OwnedRequest::new(words.iter().copied());
     let args = request.args();
     let permits = |id| {
-        let request = acl::Request {
+        let request = almandine_acl::Request {
             id,
             args,
             db: session.db,

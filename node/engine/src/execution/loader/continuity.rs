@@ -3,12 +3,12 @@
 
 use std::cmp::Ordering;
 
+use almandine_journal::journal::Id;
 use almandine_storage::formats::aof::{Coverage, Manifest};
 use tracing::error;
 
 use super::LoadError;
 use super::files::Segment;
-use crate::journal::Id;
 use crate::node::alarm::Alarm;
 
 /// A range of the replication stream that no file holds.

@@ -5,11 +5,11 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
+use almandine_journal::journal::Id;
 use almandine_storage::formats::aof::ReadError;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::LoadError;
-use crate::journal::Id;
 
 /// Bytes hashed at each end of a file. An RDB file starts with its creation time and ends with a checksum of its
 /// contents.

@@ -21,7 +21,12 @@ use std::time::{Duration, Instant};
 use std::{fmt, mem};
 
 use almandine_catalog::params::Params;
+use almandine_datatypes::Origin;
+use almandine_journal::journal::{History, Id};
 use almandine_protocol::Span;
+use almandine_resources::memory;
+use almandine_resources::moment::{Moment, now_ms};
+use almandine_resources::progress::Progress;
 use almandine_storage::formats::aof::{
     LogError, Manifest, ReadError, RequestReader, Tail, contains_request,
 };
@@ -41,12 +46,7 @@ use self::snapshot::SnapshotFile;
 use super::Engine;
 use crate::clients::session::Session;
 use crate::commands::table;
-use crate::journal::Origin;
-use crate::journal::{History, Id};
 use crate::node::persistence::PersistenceStatus;
-use crate::process::memory;
-use crate::process::moment::{Moment, now_ms};
-use crate::process::progress::Progress;
 use crate::scripting::Scripting;
 use crate::scripting::functions::RestorePolicy;
 

@@ -4,12 +4,12 @@ use std::io::{Cursor, Read};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::Receiver;
 
+use almandine_journal::journal::import::RdbImport;
 use almandine_storage::formats::aof::{ReadError, RequestReader};
 use almandine_storage::formats::rdb::{Decoded, Reader};
 
 use super::{Contents, LoadError, Loader, Source};
 use crate::execution::Engine;
-use crate::journal::import::RdbImport;
 use crate::scripting::functions::RestorePolicy;
 
 /// An RDB file that a background thread is decoding.

@@ -7,7 +7,11 @@
 use std::mem;
 
 use almandine_catalog::{Args, CommandId, OwnedRequest};
+use almandine_datatypes::Origin;
 use almandine_datatypes::changes::WriteBuffer;
+use almandine_journal::journal::{History, Id};
+use almandine_journal::replication::Incompatibility;
+use almandine_resources::moment::Moment;
 use almandine_storage::Databases;
 use almandine_storage::keyspace::tier::Reads;
 
@@ -20,10 +24,7 @@ use crate::clients::session::Session;
 use crate::commands::pubsub::published_kind;
 use crate::commands::table;
 use crate::execution::prefetch::likely_hash;
-use crate::journal::{History, Id, Origin};
 use crate::node::replication_id;
-use crate::process::moment::Moment;
-use crate::replication::Incompatibility;
 
 /// The state of the incoming replication stream.
 #[derive(Debug)]

@@ -7,7 +7,9 @@ use std::time::Instant;
 use almandine_acl::Login;
 use almandine_catalog::params::Params;
 use almandine_catalog::{Flags, keys};
+use almandine_journal::replication::Replica;
 use almandine_protocol::{Batch, Limits, Parser, write_request};
+use almandine_resources::moment::Moment;
 use almandine_storage::Rng;
 
 use super::*;
@@ -16,8 +18,6 @@ use crate::cluster::testing::cluster_view;
 use crate::commands::testing::words;
 use crate::commands::{Run, fuzz, table};
 use crate::node::Node;
-use crate::process::moment::Moment;
-use crate::replication::Replica;
 
 const CLIENTS: usize = 8;
 /// These depend on the RNG, of which each partition has its own.
@@ -363,9 +363,10 @@ fn writes_stay_on_one_thread_while_a_replica_lags() {
         .add(Arc::new(Replica::new(9, "replica".into(), 1, None)));
     node.journal.attach_at_end(9);
     assert_eq!(fixture.taken("GET a;SET a 1"), 2);
-    let end = node
-        .journal
-        .append(&crate::journal::Permit::grant(), &vec![b'\n'; 5 << 20]);
+    let end = node.journal.append(
+        &almandine_journal::journal::Permit::grant(),
+        &vec![b'\n'; 5 << 20],
+    );
     assert_eq!(fixture.taken("GET a;SET a 1"), 1);
     node.journal
         .release_before(9, end)

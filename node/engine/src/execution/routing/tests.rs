@@ -10,6 +10,7 @@ use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::{Applied, Change, EmptyShardPolicy, Topology};
 use almandine_cluster::view::State;
 use almandine_protocol::{Batch, Limits, Parser};
+use almandine_resources::moment::Moment;
 
 use crate::clients::AfterDelivery;
 use crate::clients::session::Session;
@@ -20,7 +21,6 @@ use crate::commands::table;
 use crate::execution::{Engine, Requests, Stop};
 use crate::node::Node;
 use crate::node::effects::{ClusterRequest, Effect};
-use crate::process::moment::Moment;
 
 /// Keys in slots 12182 and 5061, which belong to the third and the first shard.
 const REMOTE_KEY: &str = "foo";

@@ -6,6 +6,7 @@ use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::Attempt;
 use almandine_datatypes::changes::Links;
 use almandine_protocol::{Batch, Limits, Parser, write_request};
+use almandine_resources::buffers::{Account, MemoryCharge};
 use almandine_storage::{Databases, DatasetExport, KeyUse};
 
 use super::SlotTransfers;
@@ -16,7 +17,6 @@ use crate::execution::eviction::overshoot;
 use crate::execution::slot_transfer::{flushes_in, may_transfer, slots_of};
 use crate::execution::snapshot::has_postponed_clients;
 use crate::execution::{Core, Requests};
-use crate::process::buffers::{Account, MemoryCharge};
 use crate::scripting::Scripting;
 use crate::scripting::kept::ScriptCursor;
 

@@ -6,7 +6,11 @@ use almandine_cluster::id::NodeId;
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::{Attempt, Confirmed};
 use almandine_cluster::view::Verdict;
+use almandine_datatypes::Origin;
 use almandine_datatypes::changes::WriteBuffer;
+use almandine_journal::journal::{ReplyStatus, WriteBarrier};
+use almandine_journal::replication::ReplicaState;
+use almandine_resources::moment::Moment;
 use almandine_storage::keyspace::tier::{Reads, Spill};
 use tracing::{info, warn};
 
@@ -20,10 +24,7 @@ use crate::execution::replay::ReplayError;
 use crate::execution::slot_transfer::trim::trim_unowned;
 use crate::execution::slot_transfer::{flushes_in, slots_of};
 use crate::execution::{Core, Engine, Requests};
-use crate::journal::{Origin, ReplyStatus, WriteBarrier};
 use crate::node::effects::{Effect, PersistenceRequest};
-use crate::process::moment::Moment;
-use crate::replication::ReplicaState;
 use crate::scripting::functions::RestorePolicy;
 
 /// The import waits while a replica or the AOF is this many bytes behind. Clients' writes queue behind those bytes.

@@ -13,6 +13,7 @@ use almandine_cluster::topology::{
 };
 use almandine_cluster::view::State;
 use almandine_protocol::{Batch, Limits, Parser};
+use almandine_resources::moment::Moment;
 use almandine_storage::Rng;
 
 use super::{Checkpoint, Core, ExportStage, SlotTransfers};
@@ -22,7 +23,6 @@ use crate::cluster::testing::{cluster_view, cluster_view_of, node, topology};
 use crate::commands::table;
 use crate::execution::{Engine, Requests, Stop};
 use crate::node::Node;
-use crate::process::moment::Moment;
 
 const ATTEMPT: Attempt = Attempt {
     id: MigrationId::new([7; 20]),

@@ -11,7 +11,11 @@ use std::time::{Duration, Instant};
 use almandine_catalog::REDIS_VERSION;
 use almandine_catalog::params::Params;
 use almandine_cluster::topology::Homes;
+use almandine_journal::journal::import::write_position;
+use almandine_journal::replication::RdbContents;
 use almandine_protocol::write_request;
+use almandine_resources::buffers::{Account, MemoryCharge};
+use almandine_resources::memory;
 use almandine_storage::formats::aof::{BaseFormat, RequestEncoder};
 use almandine_storage::formats::rdb::{Family, RdbBuilder, RdbKeyEncoder, SaveUsage};
 use almandine_storage::keyspace::tier::Unreadable;
@@ -21,10 +25,6 @@ use self::output::Output;
 use super::eviction::snapshot_buffer_limit;
 use super::tier::spilling;
 use super::{Core, Engine};
-use crate::journal::import::write_position;
-use crate::process::buffers::{Account, MemoryCharge};
-use crate::process::memory;
-use crate::replication::RdbContents;
 
 /// Bytes visited between clock reads.
 const STEP_BYTES: usize = 4 << 10;

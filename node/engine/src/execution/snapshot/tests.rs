@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use almandine_acl::Login;
 use almandine_protocol::{Batch, Limits, Parser};
+use almandine_resources::moment::Moment;
 use almandine_storage::formats::rdb::{Item, Reader, Verify};
 use almandine_storage::{Rng, Thresholds};
 
@@ -15,7 +16,6 @@ use crate::commands::table;
 use crate::commands::testing::test_slot;
 use crate::execution::{Requests, Stop};
 use crate::node::Node;
-use crate::process::moment::Moment;
 use crate::registries::pubsub::Subscriptions;
 
 /// The DEBUG DIGEST of a dataset, and the database, name and expiry time of each key.

@@ -3,13 +3,13 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use almandine_catalog::{Args, keys};
+use almandine_resources::buffers::Account;
 use almandine_storage::Usage;
 use almandine_storage::keyspace::tier::{READ_MEMORY_MAX, Reads, Spill};
 
 use crate::commands::Command;
 use crate::execution::Core;
 use crate::execution::eviction::{EvictionProgress, TOLERANCE_DIVISOR, overshoot};
-use crate::process::buffers::Account;
 use crate::process::scheduler::{Priority, Work};
 
 /// With `maxmemory` divided by this free, memory is plentiful.

@@ -8,10 +8,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use almandine_catalog::params::{Params, SavePoint};
+use almandine_resources::progress::Progress;
+use almandine_resources::published::Published;
 
 pub use self::backup::{Backup, Stage};
-use crate::process::progress::Progress;
-use crate::process::published::Published;
 
 /// Delay before a failed snapshot is retried, if save points are configured.
 const RETRY_DELAY: Duration = Duration::from_secs(5);

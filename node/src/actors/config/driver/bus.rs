@@ -11,7 +11,7 @@ use almandine_cluster::machine::Event;
 use almandine_cluster::version::ClusterVersion;
 use almandine_cluster::view::{Direction, Link};
 use almandine_engine::node::alarm::Alarm;
-use almandine_engine::process::moment::now_ms;
+use almandine_resources::moment::now_ms;
 use tracing::{debug, info, warn};
 
 use super::ClusterDriver;

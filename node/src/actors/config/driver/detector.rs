@@ -11,7 +11,7 @@ use almandine_cluster::topology::Applied;
 use almandine_cluster::version::Feature;
 use almandine_engine::cluster::change::Force;
 use almandine_engine::node::effects::Effect as EngineEffect;
-use almandine_engine::process::moment::steady_ms;
+use almandine_resources::moment::steady_ms;
 
 use super::ClusterDriver;
 use crate::actors::failure_detector::messages::{Detect, DetectorReport, PrepareShutdown};

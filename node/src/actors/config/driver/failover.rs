@@ -7,7 +7,7 @@ use almandine_cluster::driver::{DataRole, Input};
 use almandine_cluster::switchover::SwitchoverRequest;
 use almandine_cluster::topology::Role;
 use almandine_engine::clients::Peer;
-use almandine_engine::process::moment::now_ms;
+use almandine_resources::moment::now_ms;
 use tracing::info;
 
 use super::ClusterDriver;

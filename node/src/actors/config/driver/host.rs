@@ -8,8 +8,8 @@ use almandine_cluster::topology::Topology;
 use almandine_cluster::view::Verdict;
 use almandine_engine::node::Node;
 use almandine_engine::node::role::RoleMessage;
-use almandine_engine::process::moment::steady_ms;
-use almandine_engine::replication::ReplicaState;
+use almandine_journal::replication::ReplicaState;
+use almandine_resources::moment::steady_ms;
 use tracing::{info, warn};
 
 use super::{ClusterDriver, PendingRequests};

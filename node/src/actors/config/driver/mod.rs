@@ -24,7 +24,6 @@ mod settings;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-
 use std::time::Instant;
 
 use actix::Addr;
@@ -43,7 +42,7 @@ use almandine_engine::cluster::change::ClusterChange;
 use almandine_engine::cluster::{Cluster, ClusterView, ConfigStatus};
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::{ClusterRequest, Effect as EngineEffect};
-use almandine_engine::process::moment::{now_ms, steady_ms};
+use almandine_resources::moment::{now_ms, steady_ms};
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
@@ -65,7 +64,6 @@ use crate::actors::failure_detector::FailureDetectorActor;
 use crate::actors::failure_detector::inputs;
 use crate::actors::meta_store::MetaStoreActor;
 use crate::actors::meta_store::messages::Commit;
-
 use crate::actors::shard::ShardActor;
 
 /// The longest that writes are paused while a newly promoted primary waits for its lease.

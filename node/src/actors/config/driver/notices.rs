@@ -6,7 +6,7 @@ use almandine_cluster::driver::DataRole;
 use almandine_cluster::topology::Topology;
 use almandine_engine::cluster::Demotion;
 use almandine_engine::execution::role_notice::RoleNotice;
-use almandine_engine::process::moment::now_ms;
+use almandine_resources::moment::now_ms;
 
 use super::ClusterDriver;
 use crate::actors::shard::messages::NotifyClients;

@@ -5,8 +5,8 @@ use std::{fmt, io};
 use actix::MailboxError;
 use almandine_cluster::dataset::{Divergence, Source};
 use almandine_cluster::site::REFUSES_LINK;
-use almandine_engine::replication::Incompatibility;
-use almandine_engine::replication::verification::Malformed;
+use almandine_journal::replication::Incompatibility;
+use almandine_journal::replication::verification::Malformed;
 use tokio::time::error::Elapsed;
 
 use crate::actors::shard::messages::ReplicaError;

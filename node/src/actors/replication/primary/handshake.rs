@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use almandine_cluster::dataset::{Divergence, Source};
 use almandine_engine::cluster::ClusterView;
-use almandine_engine::journal::{History, Id};
 use almandine_engine::node::Node;
+use almandine_journal::journal::{History, Id};
 use almandine_link::attempt::{Comparison, PsyncReply};
 use tracing::info;
 

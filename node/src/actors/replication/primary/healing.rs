@@ -5,8 +5,8 @@ use std::io::{self, ErrorKind::StorageFull};
 
 use almandine_catalog::params::Params;
 use almandine_engine::node::Node;
-use almandine_engine::quarantine::{FileFormat, Quarantine};
-use almandine_engine::replication::verification::may_change_replicated_keys;
+use almandine_journal::quarantine::{FileFormat, Quarantine};
+use almandine_journal::replication::verification::may_change_replicated_keys;
 use tracing::{error, warn};
 
 use super::{Link, LinkError, quarantine};

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use almandine_engine::cluster::upgrade::feature_for;
-use almandine_engine::journal::import::RdbImport;
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::now_ms;
-use almandine_engine::process::progress::Progress;
-use almandine_engine::replication::Incompatibility;
+use almandine_journal::journal::import::RdbImport;
+use almandine_journal::replication::Incompatibility;
+use almandine_resources::moment::now_ms;
+use almandine_resources::progress::Progress;
 use almandine_storage::formats::rdb::{Item, Reader};
 use almandine_storage::keyspace::tier::Overflow;
 use almandine_storage::{Databases, Kind, Rng};

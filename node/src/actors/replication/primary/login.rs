@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use almandine_acl::member;
 use almandine_catalog::params::Params;
 use almandine_cluster::id::NodeId;
-use almandine_engine::acl::member;
 use almandine_engine::node::Node;
 
 use super::LinkError;

@@ -8,8 +8,8 @@ use almandine_engine::cluster::{Cluster, ClusterView};
 use almandine_engine::execution::Requests;
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::Effect as NodeEffect;
-use almandine_engine::process::moment::{now_ms, steady_ms};
 use almandine_link::mirror::{AWAITS_SHARD, Effect, Mirror, Progress, Situation};
+use almandine_resources::moment::{now_ms, steady_ms};
 use tokio::time::sleep;
 use tracing::warn;
 

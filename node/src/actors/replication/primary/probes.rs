@@ -5,12 +5,12 @@ use almandine_cluster::driver::DetectorInput;
 use almandine_engine::execution::Engine;
 use almandine_engine::node::alarm::Alarm;
 use almandine_engine::node::effects::Effect;
-use almandine_engine::process::moment::{Moment, now_ms};
-use almandine_engine::replication::Standing;
-use almandine_engine::replication::verification::{
+use almandine_journal::replication::Standing;
+use almandine_journal::replication::verification::{
     Answer, Cause, ColdValues, Cursor, Dataset, Findings, Malformed, Mismatch, Probe, Run, Summary,
     Verification, may_change_replicated_keys,
 };
+use almandine_resources::moment::{Moment, now_ms};
 use tokio::time::{Duration, Instant, sleep_until};
 use tracing::{error, info};
 

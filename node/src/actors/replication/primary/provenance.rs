@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use almandine_cluster::driver::DetectorInput;
 use almandine_cluster::planted::Bug;
-use almandine_engine::journal::Id;
 use almandine_engine::node::Node;
+use almandine_journal::journal::Id;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 

@@ -8,9 +8,9 @@ use almandine_cluster::dataset::Divergence;
 use almandine_cluster::planted::Bug;
 use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::now_ms;
-use almandine_engine::quarantine::{DivergentRange, FileFormat, Outcome, Quarantine};
+use almandine_journal::quarantine::{DivergentRange, FileFormat, Outcome, Quarantine};
 use almandine_link::attempt::Comparison;
+use almandine_resources::moment::now_ms;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{error, info, warn};
 

@@ -7,7 +7,7 @@ use almandine_cluster::health::Capabilities;
 use almandine_cluster::id::NodeId;
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::node::Node;
-use almandine_engine::replication::demands::Demands;
+use almandine_journal::replication::demands::Demands;
 use almandine_protocol::Value;
 
 use super::connection::Connection;

@@ -7,7 +7,7 @@
 
 use std::rc::Rc;
 
-use almandine_engine::journal::Journal;
+use almandine_journal::journal::Journal;
 use tracing::info;
 
 use super::{Link, LinkError};

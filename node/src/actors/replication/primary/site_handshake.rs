@@ -5,8 +5,8 @@ use std::time::Duration;
 use almandine_cluster::site::foreign;
 use almandine_cluster::topology::{MirrorState, PeerKind};
 use almandine_engine::cluster::Cluster;
-use almandine_engine::journal::History;
-use almandine_engine::replication::LinkState;
+use almandine_journal::journal::History;
+use almandine_journal::replication::LinkState;
 use almandine_protocol::{Value, info_field};
 
 use super::connection::{Connection, Target};

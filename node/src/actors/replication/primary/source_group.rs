@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use almandine_cluster::topology::{Change, ExternalPrimary};
 use almandine_engine::node::Node;
-use almandine_engine::replication::SourceGroup;
+use almandine_journal::replication::SourceGroup;
 use tokio::time::timeout;
 use tracing::info;
 

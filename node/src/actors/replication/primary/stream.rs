@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 
 use almandine_cluster::planted::Bug;
 use almandine_engine::execution::Requests;
-use almandine_engine::process::moment::Moment;
-use almandine_engine::replication::Incompatibility;
-use almandine_engine::replication::verification::Answer;
+use almandine_journal::replication::Incompatibility;
+use almandine_journal::replication::verification::Answer;
 use almandine_link::mirror::awaits_acks;
 use almandine_protocol::number::Itoa;
 use almandine_protocol::{Batch, Limits, Parser};
+use almandine_resources::moment::Moment;
 use tokio::time::sleep;
 
 use super::coalescing::Coalescer;

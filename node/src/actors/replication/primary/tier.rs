@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use almandine_engine::execution::Requests;
 use almandine_engine::execution::eviction::EvictionProgress;
-use almandine_engine::process::moment::Moment;
+use almandine_resources::moment::Moment;
 
 use super::{Link, LinkError};
 

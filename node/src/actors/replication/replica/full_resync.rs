@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use actix::{Addr, Context, Handler};
 use almandine_engine::execution::snapshot::Purpose;
-use almandine_engine::journal::Id;
-use almandine_engine::replication::{ReplicaState, SyncKind};
+use almandine_journal::journal::Id;
+use almandine_journal::replication::{ReplicaState, SyncKind};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use super::lag::StreamSource;

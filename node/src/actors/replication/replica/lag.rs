@@ -7,8 +7,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use almandine_engine::journal::{FileCursor, OffsetUnavailable};
-use almandine_engine::replication::Reader;
+use almandine_journal::journal::{FileCursor, OffsetUnavailable};
+use almandine_journal::replication::Reader;
 use tracing::info;
 
 use super::spool::Spool;

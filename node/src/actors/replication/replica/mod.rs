@@ -30,13 +30,13 @@ use actix::{
 };
 use almandine_cluster::topology::PeerKind;
 use almandine_engine::clients::{Client, Peer};
-use almandine_engine::journal::{FileCursor, Id, OffsetUnavailable};
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::steady_ms;
-use almandine_engine::replication::{
+use almandine_engine::stats::bump;
+use almandine_journal::journal::{FileCursor, Id, OffsetUnavailable};
+use almandine_journal::replication::{
     Reader, Replica, ReplicaState, Standing, SyncKind, SyncRequest,
 };
-use almandine_engine::stats::bump;
+use almandine_resources::moment::steady_ms;
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 

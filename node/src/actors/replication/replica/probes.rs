@@ -4,10 +4,10 @@
 use std::io;
 use std::time::Duration;
 
-use almandine_engine::journal::Id;
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::now_ms;
-use almandine_engine::replication::verification::{ColdValues, Malformed, Probe};
+use almandine_journal::journal::Id;
+use almandine_journal::replication::verification::{ColdValues, Malformed, Probe};
+use almandine_resources::moment::now_ms;
 
 use super::LinkError;
 use crate::actors::shard::handle::LocalEngine;

@@ -10,12 +10,12 @@ use almandine_catalog::Args;
 use almandine_engine::execution::Engine;
 use almandine_engine::node::Node;
 use almandine_engine::node::alarm::Alarm;
-use almandine_engine::process::buffers::{Account, MemoryCharge};
-use almandine_engine::process::moment::{now_ms, steady_ms};
-use almandine_engine::replication::verification::Probe;
-use almandine_engine::replication::{Reader, Replica, Standing, SyncKind};
 use almandine_engine::stats::bump;
+use almandine_journal::replication::verification::Probe;
+use almandine_journal::replication::{Reader, Replica, Standing, SyncKind};
 use almandine_protocol::{Batch, Limits, Parser, number};
+use almandine_resources::buffers::{Account, MemoryCharge};
+use almandine_resources::moment::{now_ms, steady_ms};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tracing::warn;
 

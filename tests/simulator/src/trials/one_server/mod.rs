@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use almandine_engine::process::buffers::Account;
+use almandine_resources::buffers::Account;
 use almandine_storage::Rng;
 use almandine_tests::resp::Value;
 

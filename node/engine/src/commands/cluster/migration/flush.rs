@@ -4,6 +4,7 @@ use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::{Acl, CommandError, Flags, Group};
 use almandine_cluster::refusal::Refusal;
 use almandine_cluster::slot::SlotSet;
+use almandine_datatypes::Origin;
 use almandine_storage::Removed;
 
 use super::parse_ranges;
@@ -11,7 +12,6 @@ use crate::cluster::errors::refusal_error;
 use crate::commands::cluster::entries::entry;
 use crate::commands::cluster::{require_cluster_mode, slot, topology};
 use crate::commands::{Command, CommandResult, NodeCall};
-use crate::journal::Origin;
 
 /// Keys per propagated UNLINK.
 const BATCH_KEYS: usize = 1024;

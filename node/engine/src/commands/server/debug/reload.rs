@@ -4,6 +4,7 @@ use std::io::{self, BufWriter, Read, Seek};
 use std::path::Path;
 
 use almandine_catalog::CommandError;
+use almandine_journal::journal::import::RdbImport;
 use almandine_storage::Databases;
 use almandine_storage::formats::disk::{Disk, DiskFile, RealDisk};
 use almandine_storage::formats::rdb::search;
@@ -12,7 +13,6 @@ use tracing::{error, info};
 
 use crate::commands::server::persistence::require_dataset;
 use crate::commands::{CommandResult, NodeCall};
-use crate::journal::import::RdbImport;
 use crate::node::file_locks::DataFile;
 use crate::registries::KeyChange;
 use crate::scripting::functions::RestorePolicy;

@@ -21,4 +21,4 @@ pub use file::{ParseError, Section, Transcript};
 pub use reply_text::ReplyText;
 pub use rewrite::rewritten;
 pub use session::Mismatch;
-pub use suite::{Report, Runner, find_transcripts};
+pub use suite::{Report, Runner, directory, find_transcripts, selected_files};

@@ -158,3 +158,20 @@ pub fn find_transcripts(path: &Path) -> io::Result<Vec<PathBuf>> {
     files.sort();
     Ok(files)
 }
+
+/// Returns the directory of the repository's transcripts.
+pub fn directory() -> PathBuf {
+    Path::new(crate::DIR).join("transcripts")
+}
+
+/// Returns the transcripts whose path contains the value of `TRANSCRIPTS`, by default all.
+///
+/// # Panics
+/// If there are none.
+pub fn selected_files() -> Vec<PathBuf> {
+    let wanted = std::env::var("TRANSCRIPTS").unwrap_or_default();
+    let mut files = find_transcripts(&directory()).expect("the transcripts can be listed");
+    files.retain(|file| file.to_string_lossy().contains(&wanted));
+    assert!(!files.is_empty(), "no transcript matches {wanted:?}");
+    files
+}

@@ -6,7 +6,7 @@ use almandine_tests::cluster::Cluster;
 use almandine_tests::resp::Value;
 
 use crate::availability::{ENDLESS, assert_serves, group, group_plan, send, wait_for_reply};
-use crate::operator::fixture::run;
+use crate::fixture::run;
 
 /// Sends each `almandine cli` command of a runbook to node `number`, with its placeholders filled in. Returns the replies as text.
 fn run_runbook(name: &str, nodes: &Cluster, number: usize, values: &[(&str, &str)]) -> String {

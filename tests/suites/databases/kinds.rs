@@ -2,7 +2,7 @@
 
 use super::{KEYS, check_filled, direct, endpoint, fill, operate, row, start, with_databases};
 use crate::endpoint::connection::Connection;
-use crate::operator::fixture::{assert_refused, run};
+use crate::fixture::{assert_refused, run};
 
 #[test]
 fn each_database_has_its_own_keys_and_only_a_whole_one_combines_slots() {

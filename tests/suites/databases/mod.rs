@@ -8,7 +8,7 @@ use almandine_tests::cluster::Plan;
 use serde_json::Value as Json;
 
 use crate::endpoint::connection::Connection;
-use crate::operator::fixture::run;
+use crate::fixture::run;
 use crate::standby::fixture::{Site, plan};
 
 const KEYS: usize = 100;

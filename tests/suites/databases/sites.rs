@@ -3,7 +3,7 @@
 use almandine_tests::process::{Directory, Server};
 
 use super::{KEYS, check_filled, direct, endpoint, fill, operate, row, start, with_databases};
-use crate::operator::fixture::path;
+use crate::fixture::path;
 use crate::standby::fixture::{Site, foreign_plan, plan};
 
 #[test]

@@ -4,7 +4,7 @@ use almandine_storage::Rng;
 use almandine_tests::authority::CertificateAuthority;
 use almandine_tests::process::{Directory, Server, TestNode, Tool};
 
-use crate::operator::fixture::start_cluster;
+use crate::fixture::start_cluster;
 
 /// The exit code, standard output and standard error.
 type Outcome = (Option<i32>, String, String);

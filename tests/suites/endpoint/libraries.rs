@@ -10,7 +10,7 @@ use almandine_tests::clients::Library;
 use almandine_tests::process::{BackgroundProcess, Tool};
 
 use super::deployment::{Deployment, Fault, durable};
-use crate::operator::fixture::{join, run, wait_for_status};
+use crate::fixture::{join, run, wait_for_status};
 
 #[derive(Debug, Default)]
 struct Output {

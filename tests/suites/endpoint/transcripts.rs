@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use almandine_tests::cluster::Plan;
 use almandine_tests::resp::Protocol;
 use almandine_tests::transcript::{Section, Transcript};
+use almandine_tests::transcript::{directory, selected_files};
 
 use super::deployment::{Deployment, durable};
-use crate::operator::fixture::run;
-use crate::transcripts::{directory, files};
+use crate::fixture::run;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -127,7 +127,7 @@ fn run_all(protocol: Protocol, start: fn() -> Deployment, exceptions: &[&str]) {
     let identity = group.nodes.node(0).identity();
     let mut exceptions = Exceptions::read(exceptions);
     let (mut passed, mut requests, mut differing, mut skipped, mut failed) = (0, 0, 0, 0, 0);
-    for file in files() {
+    for file in selected_files() {
         let transcript = Transcript::read(&file).expect("a valid transcript");
         let sections = transcript.sections_for(protocol);
         for section in sections.filter(|section| section.skip_reason(&identity).is_none()) {

@@ -3,7 +3,7 @@
 use almandine_probe::free_port;
 use almandine_tests::process::{Output, TestNode, Tool, build};
 
-use crate::operator::fixture::{assert_refused, exit_code, run, start_cluster};
+use crate::fixture::{assert_refused, exit_code, run, start_cluster};
 use crate::operator::terminal::Terminal;
 
 fn almandine(line: &str, input: &str) -> Output {

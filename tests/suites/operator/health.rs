@@ -10,10 +10,7 @@ use almandine_tests::cluster::{Cluster, ClusterMode};
 use almandine_tests::process::{Directory, LinkFault, TestNode, wait_until};
 use almandine_tests::resp::{Client, Value, info_field};
 
-use crate::operator::fixture::{
-    TIMEOUT, assert_refused, exit_code, join, plan, port, run, start_cluster, start_group,
-    wait_for_status, wait_until_healthy, with_role,
-};
+use crate::fixture::{TIMEOUT, assert_refused, exit_code, join, plan, port, run, start_cluster, start_group, wait_for_status, wait_until_healthy, with_role};
 
 fn text(reply: Result<Value, impl std::fmt::Debug>) -> String {
     reply.expect("a reply").text().unwrap_or_default()

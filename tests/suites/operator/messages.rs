@@ -6,7 +6,7 @@ use almandine_tests::cluster::{ClusterMode, Plan};
 use almandine_tests::process::{Directory, Tool};
 use almandine_tests::resp::info_field;
 
-use crate::operator::fixture::{call, join, path, port, start_node, wait_for_status};
+use crate::fixture::{call, join, path, port, start_node, wait_for_status};
 
 #[test]
 fn check_shows_the_right_form() {

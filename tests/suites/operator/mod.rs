@@ -1,32 +1,15 @@
-//! The operator subcommands, run against real nodes. `manual.rs` runs the operations guide as written.
+//! The operator subcommands, run against real nodes.
 
 mod access;
-mod backup;
 mod cli;
-mod cloud_identities;
-pub(crate) mod fixture;
-mod healing;
 mod health;
 mod history;
-pub(crate) mod import;
-mod import_garnet;
-mod label_queries;
-mod memory;
 mod messages;
-mod mock_bucket;
-mod object_storage;
-pub(crate) mod point_in_time;
 mod recover;
 mod roles;
 mod routing;
-mod search;
-mod search_import;
 mod secrets;
-mod series;
-mod slips;
 mod status;
 mod terminal;
-mod tier;
-mod time_series;
 mod top;
-mod verify;
+mod mistakes;

@@ -8,7 +8,7 @@ use almandine_tests::process::{
 };
 use almandine_tests::resp::Value;
 
-use crate::operator::fixture::{TIMEOUT, path, run, start_cluster, start_group};
+use crate::fixture::{TIMEOUT, path, run, start_cluster, start_group};
 
 /// Both secrets have the same value, in files in the node's directory.
 const FILES: &str = "--requirepass-file secret --masterauth-file secret --cluster-secret-file secret \

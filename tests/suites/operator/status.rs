@@ -4,10 +4,8 @@ use almandine_tests::authority::CertificateAuthority;
 use almandine_tests::cluster::{ClusterMode, Plan};
 use almandine_tests::resp::Value;
 
-use crate::operator::fixture::{
-    assert_refused, exit_code, join, run, start_cluster, start_group, wait_for_status, with_role,
-};
-use crate::operator::import::imitate;
+use crate::fixture::{assert_refused, exit_code, join, run, start_cluster, start_group, wait_for_status, with_role};
+use crate::import::servers::imitate;
 
 #[test]
 fn a_loading_node_is_asked_only_if_no_other_replies() {
@@ -135,7 +133,7 @@ fn reaches_all_nodes_with_tls_and_a_password() {
         .tls_ports()
         .start(1);
     join(&mut group, 0, &[]);
-    crate::operator::fixture::wait_until_healthy(group.port(0), 2);
+    crate::fixture::wait_until_healthy(group.port(0), 2);
     for node in 0..2 {
         group.call_ok(node, "ACL SETUSER ops on >secret +@all");
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use almandine_tests::process::{Directory, Tool, build, wait_until};
 use almandine_tests::sys;
 
-use crate::operator::fixture::TIMEOUT;
+use crate::fixture::TIMEOUT;
 
 /// Runs its arguments, and then reports whether the terminal's settings are as before.
 const SCRIPT: &str = r#"before=$(stty -g)

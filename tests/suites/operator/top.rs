@@ -3,7 +3,7 @@
 use almandine_tests::process::{TestNode, wait_until};
 use almandine_tests::resp::{Client, Value};
 
-use crate::operator::fixture::{TIMEOUT, assert_refused, start_group, with_role};
+use crate::fixture::{TIMEOUT, assert_refused, start_group, with_role};
 use crate::operator::terminal::Terminal;
 
 fn start(port: u16) -> Terminal {

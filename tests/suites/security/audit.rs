@@ -13,7 +13,7 @@ use super::{AUDIT, AUDIT_FILE, TIMEOUT, assert_absent, has_fields, records, wait
 use crate::endpoint::connection::Connection;
 use crate::endpoint::deployment::{Deployment, Fault, durable, free_address};
 use crate::http::{get, localhost};
-use crate::operator::fixture::{path, run};
+use crate::fixture::{path, run};
 
 fn start(args: &[&str]) -> (TestNode, Connection) {
     let node = TestNode::start_with(&[&AUDIT[..], args].concat());

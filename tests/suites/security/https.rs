@@ -10,7 +10,7 @@ use super::TIMEOUT;
 use crate::endpoint::connection::Connection;
 use crate::endpoint::deployment::free_address;
 use crate::http::get;
-use crate::operator::fixture::path;
+use crate::fixture::path;
 
 /// `metrics:scrape` and `default:secret` in Base64.
 const SCRAPER: &str = "bWV0cmljczpzY3JhcGU=";

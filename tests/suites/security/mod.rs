@@ -6,6 +6,7 @@ mod https;
 mod issuer;
 mod token_clients;
 mod tokens;
+mod users;
 
 use std::fs;
 use std::path::Path;

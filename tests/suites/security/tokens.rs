@@ -12,7 +12,7 @@ use super::{AUDIT, TIMEOUT, assert_absent, records, wait_for_record};
 use crate::endpoint::connection::Connection;
 use crate::endpoint::deployment::{Deployment, Fault, durable, free_address};
 use crate::http::get;
-use crate::operator::fixture::path;
+use crate::fixture::path;
 
 pub(super) const APP: &str = "ACL SETUSER app on token ~* &* +@all";
 const WRONGPASS: &str = "-WRONGPASS invalid username-password pair or user is disabled.";

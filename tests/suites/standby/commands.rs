@@ -3,7 +3,7 @@
 use almandine_tests::process::{Directory, Tool};
 
 use super::fixture::{Site, plan};
-use crate::operator::fixture::{assert_refused, path, run, wait_for_status, wait_until_healthy};
+use crate::fixture::{assert_refused, path, run, wait_for_status, wait_until_healthy};
 
 /// Repeats a subcommand until it prints `text`, because a busy host can interrupt the contact between the sites.
 #[track_caller]

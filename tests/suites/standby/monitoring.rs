@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::fixture::{Site, plan};
 use crate::http::rules::{SITE_METRICS, used_metrics};
 use crate::http::{get, localhost};
-use crate::operator::fixture::wait_for_status;
+use crate::fixture::wait_for_status;
 
 /// A site of one node with an HTTP port.
 struct Monitored {

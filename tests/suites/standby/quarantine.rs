@@ -12,7 +12,7 @@ use almandine_tests::seed;
 use serde_json::Value as Json;
 
 use super::fixture::{Site, plan};
-use crate::operator::fixture::{assert_refused, run};
+use crate::fixture::{assert_refused, run};
 
 /// `K` and `L` stand for keys of the type, and `V` for a number.
 const WRITES: [(&str, &str); 6] = [

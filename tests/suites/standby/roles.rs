@@ -3,7 +3,7 @@
 use almandine_tests::resp::Value;
 
 use super::fixture::{Site, Writer, plan};
-use crate::operator::fixture::{run, wait_for_status};
+use crate::fixture::{run, wait_for_status};
 
 fn switch_back_and_forth(mut active: Site, mut standby: Site) {
     standby.follow(&active.host_port(0));

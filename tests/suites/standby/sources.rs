@@ -10,8 +10,8 @@ use almandine_tests::process::{Directory, Proxy, Server, ServerBuilder, ServerPr
 use almandine_tests::resp::{Client, Value};
 
 use super::fixture::{Site, foreign_plan, plan};
-use crate::operator::fixture::{assert_refused, run, wait_for_status};
-use crate::operator::import::{call, imitate};
+use crate::fixture::{assert_refused, run, wait_for_status};
+use crate::import::servers::{call, imitate};
 
 fn redis(args: &[&str]) -> ServerProcess {
     let builder =

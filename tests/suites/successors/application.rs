@@ -9,7 +9,7 @@ use almandine_tests::process::wait_until;
 use almandine_tests::resp::{Client, Value};
 
 use super::pair::parameter;
-use crate::operator::fixture::TIMEOUT;
+use crate::fixture::TIMEOUT;
 
 /// Together they exceed the `maxmemory` of a node with a tier.
 const KEYS: usize = 800;

@@ -3,7 +3,7 @@
 use almandine_tests::process::{Server, ServerBuilder};
 use almandine_tests::resp::Client;
 
-use crate::operator::fixture::{assert_refused, run, wait_for_status, wait_until_healthy};
+use crate::fixture::{assert_refused, run, wait_for_status, wait_until_healthy};
 use crate::standby::fixture::{Site, plan};
 
 const COMMON: [&str; 4] = ["--maxmemory", "1gb", "--notify-keyspace-events", "Ex"];

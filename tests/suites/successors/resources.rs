@@ -10,10 +10,7 @@ use almandine_tests::sys::{Tmpfs, free_space};
 use super::application::LIBRARY;
 use super::pair::{Pair, Storage};
 use crate::http::{get, localhost};
-use crate::operator::fixture::{
-    TIMEOUT, assert_refused, exit_code, join, port, run, start_cluster, wait_for_status,
-    wait_until_healthy, with_role,
-};
+use crate::fixture::{TIMEOUT, assert_refused, exit_code, join, port, run, start_cluster, wait_for_status, wait_until_healthy, with_role};
 use crate::standby::fixture::{Site, plan};
 
 #[track_caller]

@@ -87,7 +87,7 @@ const ALLOWED_SLEEPS: &[(&str, &str)] = &[
         "paces the probes of a benchmark",
     ),
     (
-        "tests/suites/threads.rs",
+        "tests/suites/clients/threads.rs",
         "a client pauses, so that a thread that does not poll sleeps",
     ),
     (

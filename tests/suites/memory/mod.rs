@@ -1,0 +1,83 @@
+//! Memory stays within its limit: through compaction, with a tier, with indexes, and while replies are built.
+
+mod compaction;
+mod indexes;
+mod queues;
+mod replies;
+mod tier;
+mod maxmemory;
+mod pressure;
+mod cold_values;
+
+use almandine_tests::process::{ServerProcess, TestNode, wait_for};
+use almandine_tests::resp::{Value, info_field};
+
+use crate::fixture::TIMEOUT;
+
+fn start(line: &str) -> TestNode {
+    TestNode::start_with(&Vec::from_iter(line.split(' ').chain(["--save", ""])))
+}
+
+fn reply(node: &ServerProcess, line: &str) -> Value {
+    let mut client = node.client();
+    client.timeout(TIMEOUT);
+    client.line(line).expect("a reply")
+}
+
+#[track_caller]
+fn ok(node: &ServerProcess, line: &str) -> Value {
+    let reply = reply(node, line);
+    assert!(!reply.is_error(), "{line:.80}: {:?}", reply.text());
+    reply
+}
+
+/// Sends the requests in pipelines. All must succeed.
+#[track_caller]
+fn send(node: &ServerProcess, mut lines: impl Iterator<Item = String>) {
+    let mut client = node.client();
+    client.timeout(TIMEOUT);
+    while let batch @ [_, ..] = &Vec::from_iter(lines.by_ref().take(200))[..] {
+        let requests = Vec::from_iter(batch.iter().map(|line| Vec::from_iter(line.split(' '))));
+        let replies = client.pipeline(&requests).expect("replies");
+        assert_eq!(
+            replies
+                .into_iter()
+                .find(Value::is_error)
+                .map(|error| error.text()),
+            None
+        );
+    }
+}
+
+#[track_caller]
+fn until(node: &ServerProcess, mut condition: impl FnMut() -> bool) {
+    let met = wait_for(TIMEOUT, || condition().then_some(()));
+    assert!(
+        met.is_some(),
+        "{}",
+        ok(node, "INFO").text().unwrap_or_default()
+    );
+}
+
+fn peak_resident(node: &ServerProcess) -> u64 {
+    let status =
+        std::fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("the node runs");
+    let kib = status
+        .split_whitespace()
+        .skip_while(|word| *word != "VmHWM:")
+        .nth(1);
+    kib.and_then(|kib| kib.parse::<u64>().ok()).expect("a peak") << 10
+}
+
+/// Reads the size of a test from a variable, which the nightly job sets.
+fn scale(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
+}
+
+/// Returns a numeric INFO field, which must exist.
+fn figure(node: &ServerProcess, name: &str) -> u64 {
+    let info = ok(node, "INFO everything").text().unwrap_or_default();
+    info_field(&info, name)
+        .and_then(|text| text.parse().ok())
+        .unwrap_or_else(|| panic!("INFO has no {name}"))
+}

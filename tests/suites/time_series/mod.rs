@@ -1,0 +1,4 @@
+//! Time series beyond single commands.
+
+mod rules;
+mod label_queries;

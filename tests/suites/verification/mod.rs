@@ -1,0 +1,4 @@
+//! Comparing replicas with their primaries.
+
+mod verify;
+mod healing;

@@ -91,7 +91,7 @@ pub enum Body {
     /// A step of the FAILOVER handshake in a replication group.
     #[serde(rename = "Succeed")]
     Switchover {
-        round: u64,
+        offer: u64,
         step: SwitchoverStep,
     },
     /// Sent between nodes of a replication group that both have keys: the receiver may join if this history contains its own.

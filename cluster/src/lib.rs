@@ -49,7 +49,7 @@ pub mod refusal;
 pub mod site;
 pub mod slot;
 pub mod switches;
-pub mod switchover;
+pub mod switchover_offer;
 pub mod topology;
 pub mod version;
 pub mod view;

@@ -91,7 +91,7 @@ pub(crate) struct LocalState {
     pub(crate) retained: Option<Retained>,
 }
 
-/// The promise that the other node of a durable pair has made before a handover: at the revision that its promotion
+/// The promise that the other node of a durable pair has made before a switchover: at the revision that its promotion
 /// creates, it acknowledges no write without this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Retained {

@@ -58,8 +58,8 @@ pub enum Rule {
     DemotionAbandonsWrites,
     /// A node that has lost data is not primary while another member has that data.
     PrimariesHaveCompleteData,
-    /// A handover (CLUSTER FAILOVER without FORCE) waits until the replica has caught up.
-    HandoversCatchUp,
+    /// A switchover (CLUSTER FAILOVER without FORCE) waits until the replica has caught up.
+    SwitchoversCatchUp,
     /// A lost link is not taken as proof that the peer has exited.
     LostLinksProveNothing,
     /// A replica is not promoted before its first sync has completed.
@@ -122,7 +122,7 @@ pub const RULES: [Rule; 42] = [
     Rule::RestartsAwaitAllReplicas,
     Rule::DemotionAbandonsWrites,
     Rule::PrimariesHaveCompleteData,
-    Rule::HandoversCatchUp,
+    Rule::SwitchoversCatchUp,
     Rule::LostLinksProveNothing,
     Rule::ReplicasSyncFirst,
     Rule::SyncsMatchPrimary,

@@ -5,36 +5,36 @@
 #![cfg(test)]
 
 mod availability;
+mod backups;
 mod bad_input;
 mod benchmarks;
+mod clients;
 mod cluster;
 mod command_line;
+mod commands;
 mod databases;
+mod docs;
 mod drop_in;
 mod endpoint;
+mod failover;
+mod fixture;
 mod groups;
 mod http;
+mod import;
+mod install;
 mod lifecycle;
+mod memory;
 mod operator;
+mod persistence;
 mod replication;
+mod search;
 mod security;
 mod standby;
 mod successors;
 mod tidy;
-mod tls;
-mod memory;
-mod search;
-mod fixture;
-mod persistence;
-mod backups;
-mod import;
 mod time_series;
+mod tls;
 mod verification;
-mod clients;
-mod commands;
-mod failover;
-mod install;
-mod docs;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -150,10 +150,10 @@ impl DetectorDriver {
                 effects.extend(lineage.map(Effect::Synced));
                 None
             }
-            DetectorInput::WritesPaused(round, offset) => {
+            DetectorInput::WritesPaused(attempt, offset) => {
                 let epoch = member.data.map_or(0, |it| it.position.epoch);
                 let position = Position { epoch, offset };
-                Some(Event::Paused { round, position })
+                Some(Event::Paused { attempt, position })
             }
         };
         match event.map(|event| member.failover.handle(now, event)) {
@@ -182,10 +182,10 @@ impl Member {
                     let shard = self.view.own_shard();
                     shard.is_some_and(|it| it.primary == *from || it.in_sync.contains(from))
                 }
-                _ => matches!(message, Message::Handover(_)),
+                _ => matches!(message, Message::Switchover(_)),
             },
-            Event::Tick | Event::LastTickOfRound | Event::Forced { .. } => true,
-            Event::RequestHandover { .. } | Event::RequestHandoverOrForce { .. } => true,
+            Event::Tick | Event::LastTickOfCycle | Event::Forced { .. } => true,
+            Event::RequestSwitchover { .. } | Event::RequestSwitchoverOrForce { .. } => true,
             _ => false,
         }
     }

@@ -1,7 +1,7 @@
 //! Connects the state machines of a node. The server and the simulator both run this code, and supply only I/O.
 //!
 //! ```text
-//!   frames, ticks ──▶ Driver: Bootstrap, Switchover, roles ──▶ Machine
+//!   frames, ticks ──▶ Driver: Bootstrap, SwitchoverOffer, roles ──▶ Machine
 //!                       │ DetectorInput      ▲ effects
 //!                       ▼                    │
 //!                     DetectorDriver: Failover, Dataset
@@ -22,7 +22,7 @@ use crate::frame::{Body, Frame};
 use crate::id::NodeId;
 use crate::machine::{Event, Machine, Proposal};
 use crate::slot::SlotSet;
-use crate::switchover::{self, Switchover, SwitchoverRequest};
+use crate::switchover_offer::{self, SwitchoverOffer, SwitchoverRequest};
 use crate::topology::Topology;
 
 /// What the [`Driver`] needs to know about the rest of the node.
@@ -90,7 +90,7 @@ pub enum Note {
 #[derive(Debug, Default)]
 pub struct Driver {
     pub bootstrap: Bootstrap,
-    switchover: Switchover,
+    switchover: SwitchoverOffer,
     roles: Roles,
     awaits_seeds: Option<bool>,
 }
@@ -126,7 +126,7 @@ impl Driver {
             Input::Refresh => step.update_role(),
             Input::Detector(effect) => step.on_detector_effect(effect),
             Input::Switchover(request) => {
-                step.switchover(switchover::Event::Request(request));
+                step.switchover(switchover_offer::Event::Request(request));
                 step.tick_switchover();
             }
             Input::WritesPaused => step.bootstrap(bootstrap::Event::WritesPaused),
@@ -183,9 +183,11 @@ impl Step<'_> {
                 let greeting = Box::new(Greeting { frame, source_ip });
                 self.bootstrap(bootstrap::Event::Received(greeting));
             }
-            Body::SentinelFailover if is_ours => self.switchover(switchover::Event::Forwarded),
-            Body::Switchover { round, step } if is_ours => {
-                self.switchover(switchover::Event::Received { from, round, step })
+            Body::SentinelFailover if is_ours => {
+                self.switchover(switchover_offer::Event::Forwarded)
+            }
+            Body::Switchover { offer, step } if is_ours => {
+                self.switchover(switchover_offer::Event::Received { from, offer, step })
             }
             Body::Failover(message) if is_ours => {
                 let message = *message;
@@ -265,19 +267,19 @@ impl Step<'_> {
 
     fn tick_switchover(&mut self) {
         if self.driver.is_switching() {
-            self.switchover(switchover::Event::Tick(self.host.online_replicas()));
+            self.switchover(switchover_offer::Event::Tick(self.host.online_replicas()));
         }
     }
 
-    fn switchover(&mut self, event: switchover::Event) {
-        use switchover::Effect;
+    fn switchover(&mut self, event: switchover_offer::Event) {
+        use switchover_offer::Effect;
         let (myself, topology, now) = (self.myself(), self.machine.topology(), self.host.now());
         for effect in self.driver.switchover.handle(myself, topology, now, event) {
             match effect {
                 Effect::Send { to, body } => self.send(to, body),
-                Effect::StartHandover => {
+                Effect::StartSwitchover => {
                     let client = self.host.request_id();
-                    self.notify_detector(failover::Event::RequestHandover { client });
+                    self.notify_detector(failover::Event::RequestSwitchover { client });
                 }
                 Effect::Abort(reason) => {
                     self.log(Note::SwitchoverAborted(reason));

@@ -12,8 +12,8 @@ use super::{
 use crate::id::{NodeId, ShardId};
 use crate::switches::{Rule, test_disables};
 
-/// Number of recent ping rounds for which grants are still accepted.
-const ROUNDS_MAX: usize = 64;
+/// Number of recent ping cycles for which grants are still accepted.
+const CYCLES_MAX: usize = 64;
 /// Shorter ping interval during a new primary's first [`EAGER_MS`], while the previous primary releases its lease.
 const EAGER_PING_MS: u64 = 20;
 const EAGER_MS: u64 = 1000;
@@ -74,10 +74,10 @@ impl Authority {
 struct PrimaryState {
     shard: ShardId,
     started_at: u64,
-    /// The last ping round before this node became primary.
-    round_before: u64,
-    /// Number and send time of the recent ping rounds that claimed the lease.
-    rounds: VecDeque<(u64, u64)>,
+    /// The last ping cycle before this node became primary.
+    cycle_before: u64,
+    /// Number and send time of the recent ping cycles that claimed the lease.
+    cycles: VecDeque<(u64, u64)>,
     /// For each voter, the send time of the latest ping that it granted.
     granted: BTreeMap<NodeId, u64>,
     /// Whether it has been allowed to serve at some point.
@@ -95,12 +95,12 @@ struct PrimaryState {
 }
 
 impl PrimaryState {
-    fn new(shard: ShardId, round_before: u64, now: u64) -> PrimaryState {
+    fn new(shard: ShardId, cycle_before: u64, now: u64) -> PrimaryState {
         PrimaryState {
             shard,
             started_at: now,
-            round_before,
-            rounds: VecDeque::new(),
+            cycle_before,
+            cycles: VecDeque::new(),
             granted: BTreeMap::new(),
             has_served: false,
             is_accepted: false,
@@ -137,7 +137,7 @@ impl Lease {
         self.authority.is_valid(now)
     }
 
-    /// Handles the promotion of a handover that had timed out. An async pair's former primary may have written since.
+    /// Handles the promotion of a switchover that had timed out. An async pair's former primary may have written since.
     pub(super) fn on_late_promotion(&mut self, local: &LocalView) {
         if local.is_in_every_quorum() && !local.is_durable() {
             self.restart.verify_again(local);
@@ -233,7 +233,7 @@ impl Lease {
         }
         let (id, mut best) = (state.shard, None);
         for node in local.replicas(id) {
-            let reported = detector.data_in_pong_after(node, state.round_before);
+            let reported = detector.data_in_pong_after(node, state.cycle_before);
             let Some(theirs) = reported.flatten().filter(|theirs| !theirs.is_complete) else {
                 return false;
             };
@@ -343,25 +343,25 @@ impl Lease {
         })
     }
 
-    /// Records the send time of a ping round that claims the lease.
-    pub(super) fn record_round(&mut self, now: u64, local: &LocalView) {
+    /// Records the send time of a ping cycle that claims the lease.
+    pub(super) fn record_cycle(&mut self, now: u64, local: &LocalView) {
         let number = local.seq().number;
         if let Some(state) = &mut self.state
             && state.blocked_by.is_none()
         {
-            state.rounds.push_back((number, now));
-            let surplus = state.rounds.len().saturating_sub(ROUNDS_MAX);
-            state.rounds.drain(..surplus);
+            state.cycles.push_back((number, now));
+            let surplus = state.cycles.len().saturating_sub(CYCLES_MAX);
+            state.cycles.drain(..surplus);
         }
     }
 
-    /// Records that a voter granted the claim in ping round `number`.
+    /// Records that a voter granted the claim in ping cycle `number`.
     pub(super) fn record_grant(&mut self, voter: NodeId, number: u64) {
         let Some(state) = &mut self.state else {
             return;
         };
-        let round = state.rounds.iter().find(|&&(round, _)| round == number);
-        if let Some(&(_, sent_at)) = round {
+        let cycle = state.cycles.iter().find(|&&(cycle, _)| cycle == number);
+        if let Some(&(_, sent_at)) = cycle {
             let granted = state.granted.entry(voter).or_default();
             *granted = sent_at.max(*granted);
         }
@@ -374,7 +374,7 @@ impl Lease {
         self.state.as_ref().is_some_and(is_unable_to_claim)
     }
 
-    /// Returns the interval between ping rounds.
+    /// Returns the interval between ping cycles.
     pub(super) fn ping_interval(&self, now: u64, local: &LocalView, detector: &Detector) -> u64 {
         if detector.spares_voters(local) {
             // A replica that does not vote already pings less often.

@@ -2,9 +2,9 @@
 //! quorum confirms that its lease has expired and promises not to renew it.
 //!
 //! ```text
-//!   failed ──▶ Fence{primary, epoch, round} to the voters ──▶ Fenced by a quorum ──▶ Promote{expected epoch, candidate}
+//!   failed ──▶ Fence{primary, epoch, attempt} to the voters ──▶ Fenced by a quorum ──▶ Promote{expected epoch, candidate}
 //!     │          resent every 100 ms                           │
-//!     └── reachable again: Unfence                             └── new round after 1.5 s, or 1 s after a proposal
+//!     └── reachable again: Unfence                             └── new attempt after 1.5 s, or 1 s after a proposal
 //! ```
 //!
 //! A voter replies once it suspects the primary itself and its last grant (renewal) of the lease has expired. It then
@@ -23,8 +23,8 @@ use crate::view::Verdict;
 
 /// How long a voter keeps its promise, by its own clock.
 const PROMISE_MS: u64 = 2000;
-/// Duration of a fencing round on the leader's clock. Shorter than a promise even with clock drift.
-const ROUND_MS: u64 = 1500;
+/// Duration of a fencing attempt on the leader's clock. Shorter than a promise even with clock drift.
+const ATTEMPT_MS: u64 = 1500;
 /// How long a proposal may take before it counts as lost.
 const PROPOSAL_MS: u64 = 1000;
 
@@ -36,8 +36,8 @@ pub struct Fence {
     pub primary: NodeId,
     /// The shard epoch that the promotion will expect.
     pub epoch: u64,
-    /// The leader's fencing round; increases monotonically.
-    pub round: SeqNo,
+    /// The leader's fencing attempt; increases monotonically.
+    pub attempt: SeqNo,
 }
 
 /// A voter's promise not to renew the lease.
@@ -80,7 +80,7 @@ impl Fences {
         if !local.is_voter(local.id()) || !local.is_voter(sender) || fence.primary == local.id() {
             return;
         }
-        let until = now + ROUND_MS;
+        let until = now + ATTEMPT_MS;
         let requested = FenceEntry {
             sender,
             fence,
@@ -124,8 +124,8 @@ struct FailedShard {
 #[derive(Debug, Default)]
 pub(super) struct Decisions {
     failovers: BTreeMap<ShardId, FailedShard>,
-    /// Number of fencing rounds started.
-    rounds: u64,
+    /// Number of fencing attempts started.
+    attempts: u64,
     /// When this node became responsible for failovers.
     leader_since: Option<u64>,
 }
@@ -244,7 +244,7 @@ impl Failover {
         let Fenced { fence, silence_ms } = fenced;
         let mut failovers = self.decisions.failovers.values_mut();
         let failover = failovers.find(|failover| {
-            (failover.fence.primary, failover.fence.round) == (fence.primary, fence.round)
+            (failover.fence.primary, failover.fence.attempt) == (fence.primary, fence.attempt)
         });
         if let Some(failover) = failover {
             failover.fenced.insert(sender);
@@ -301,11 +301,11 @@ impl Failover {
         let primary = shard_state.primary;
         let is_expired = |failover: &FailedShard| match failover.proposed_at {
             Some(at) => now >= at + PROPOSAL_MS,
-            None => now >= failover.started_at + ROUND_MS,
+            None => now >= failover.started_at + ATTEMPT_MS,
         };
         let failover = self.decisions.failovers.get(&shard);
         if failover.is_none_or(is_expired) {
-            self.start_fencing_round(shard, shard_state, now);
+            self.start_fencing_attempt(shard, shard_state, now);
         }
         self.decisions.send_fences(shard, now, &mut self.local);
         let Some(failover) = self.decisions.failovers.get(&shard) else {
@@ -350,13 +350,13 @@ impl Failover {
         }
     }
 
-    /// Starts a fencing round.
-    fn start_fencing_round(&mut self, shard: ShardId, shard_state: &Shard, now: u64) {
-        self.decisions.rounds += 1;
+    /// Starts a fencing attempt.
+    fn start_fencing_attempt(&mut self, shard: ShardId, shard_state: &Shard, now: u64) {
+        self.decisions.attempts += 1;
         let fence = Fence {
             primary: shard_state.primary,
             epoch: shard_state.epoch,
-            round: self.local.seq_no(self.decisions.rounds),
+            attempt: self.local.seq_no(self.decisions.attempts),
         };
         let before = self.decisions.failovers.get(&shard);
         let is_logged = before.is_some_and(|before| before.is_logged);
@@ -441,5 +441,5 @@ impl Failover {
     }
 }
 
-// A promise must outlast its round, and a round must outlast a grant.
-const _: () = assert!(ROUND_MS * 11 < PROMISE_MS * 10 && VOTER_LEASE_MS < ROUND_MS);
+// A promise must outlast its attempt, and an attempt must outlast a grant.
+const _: () = assert!(ATTEMPT_MS * 11 < PROMISE_MS * 10 && VOTER_LEASE_MS < ATTEMPT_MS);

@@ -1,22 +1,22 @@
 //! Sends pings, and dispatches the messages of peers.
 
-use super::detector::Round;
+use super::detector::PingKind;
 use super::{Failover, Message, Now, Ping, Pong, Report};
 use crate::id::NodeId;
 
 impl Failover {
-    /// Sends a round of pings.
-    pub(super) fn ping(&mut self, round: Round, now: Now) {
+    /// Sends a cycle of pings.
+    pub(super) fn ping(&mut self, kind: PingKind, now: Now) {
         if self.local.log().is_none() {
             return;
         }
-        self.local.start_round();
+        self.local.start_cycle();
         let seq = self.local.seq();
         self.pinged_at = now.ms;
         let claim = self.lease.claim(&self.local, &self.history);
         let claimed = claim.as_ref().map(|claim| claim.shard);
         self.grants.release(self.local.id(), claimed);
-        self.lease.record_round(now.ms, &self.local);
+        self.lease.record_cycle(now.ms, &self.local);
         if let Some(claim) = claim.clone()
             && self.grant_or_queue(self.local.id(), seq, claim, now.ms)
         {
@@ -26,10 +26,10 @@ impl Failover {
             report: self.report(),
             claim,
         };
-        let backs_off = round == Round::Periodic
+        let backs_off = kind == PingKind::Periodic
             && self.detector.spares_voters(&self.local)
             && !self.local.is_voter(self.local.id());
-        for to in self.detector.ping_targets(round, now) {
+        for to in self.detector.ping_targets(kind, now) {
             if backs_off && !self.detector.try_ping(to, seq.number, now.ms) {
                 continue;
             }
@@ -71,7 +71,7 @@ impl Failover {
             Message::GossipRequest(since) => self.on_gossip_request(from, since, now.ms),
             Message::Gossip(gossip) => self.on_gossip(from, gossip, now),
             Message::StepDown(request) => self.accept_step_down(from, request, now.ms),
-            Message::Handover(handover) => self.on_handover_message(from, handover, now.ms),
+            Message::Switchover(switchover) => self.on_switchover_message(from, switchover, now.ms),
         }
     }
 
@@ -100,10 +100,10 @@ impl Failover {
             return;
         }
         self.needs_failover_check |= self.decisions.has_active_failover();
-        let round = pong.ping_seq.number;
-        self.detector.record_pong(from, round, pong.report, now);
+        let cycle = pong.ping_seq.number;
+        self.detector.record_pong(from, cycle, pong.report, now);
         if pong.is_lease_granted {
-            self.lease.record_grant(from, round);
+            self.lease.record_grant(from, cycle);
         }
     }
 }

@@ -14,7 +14,7 @@ pub(super) struct LocalView {
     log_view: Option<LogView>,
     /// `None` until the node has loaded its data.
     data: Option<DataState>,
-    /// Sequence number of the last ping round.
+    /// Sequence number of the last ping cycle.
     seq: SeqNo,
     effects: Vec<Effect>,
 }
@@ -66,7 +66,7 @@ impl LocalView {
         self.seq
     }
 
-    pub(super) fn start_round(&mut self) {
+    pub(super) fn start_cycle(&mut self) {
         self.seq.number += 1;
     }
 

@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{FailoverRecord, Fence, Fenced, Gossip, HandoverMessage, Impairment, StepDown};
+use super::{FailoverRecord, Fence, Fenced, Gossip, Impairment, StepDown, SwitchoverMessage};
 use crate::id::{NodeId, ShardId};
 use crate::version::Feature;
 
@@ -76,7 +76,7 @@ impl DataState {
 /// The sender's state, included in every ping and pong.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// The sender's latest ping round.
+    /// The sender's latest ping cycle.
     pub seq: SeqNo,
     /// `None` while the sender is loading its files.
     pub data: Option<DataState>,
@@ -138,7 +138,7 @@ pub enum Message {
     #[serde(rename = "Spare")]
     Unfence(Fence),
     #[serde(rename = "HandOver")]
-    Handover(HandoverMessage),
+    Switchover(SwitchoverMessage),
     Status(Status),
     StepDown(StepDown),
     /// How many nodes the sender needs to accept writes. A primary that misses a replica sends it to the planner.
@@ -159,7 +159,7 @@ impl Message {
             | Message::Fence(_)
             | Message::Fenced(_)
             | Message::Unfence(_)
-            | Message::Handover(_)
+            | Message::Switchover(_)
             | Message::Status(_)
             | Message::StepDown(_) => Feature::Base,
             Message::WriteQuorum(_) => Feature::WriteQuorums,

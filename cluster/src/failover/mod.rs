@@ -12,7 +12,7 @@
 //!                       ├─ in_sync.rs       primary: which replicas its replies wait for
 //!                       ├─ readmission.rs   primary: how long a failing replica stays out of that set
 //!                       ├─ predecessor.rs   primary: was promoted without complete data
-//!                       ├─ handover.rs      both sides of CLUSTER FAILOVER
+//!                       ├─ switchover.rs    both sides of CLUSTER FAILOVER
 //!                       ├─ retention.rs     keeps the former primary promotable after it
 //!                       ├─ shutdown.rs      primary: hands over before it shuts down
 //!                       ├─ orphans.rs       Raft leader: moves replicas to orphaned primaries
@@ -34,13 +34,15 @@
 //! the old primary have expired and promises not to renew them for a while. The old primary therefore stops
 //! acknowledging writes before its successor is chosen. The wait runs from the last renewal, so it overlaps with
 //! failure detection.
+//!
+//! **Calls.** Every input goes through [`Failover::handle`], whose effects must be carried out in order. The components above
+//! each have separate states.
 
 mod authority;
 mod availability;
 mod decision;
 mod detector;
 mod grants;
-mod handover;
 mod heartbeats;
 mod in_sync;
 mod local;
@@ -58,6 +60,7 @@ mod settings;
 mod shutdown;
 mod slot_migration;
 mod step_down;
+mod switchover;
 mod voter_sets;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,9 +69,8 @@ use std::sync::Arc;
 use self::authority::Lease;
 use self::availability::Monitor;
 use self::decision::{Decisions, Fences};
-use self::detector::{Detector, Round};
+use self::detector::{Detector, PingKind};
 use self::grants::Grants;
-use self::handover::{Handovers, Requester, WritePause};
 use self::in_sync::InSyncTracker;
 use self::local::LocalView;
 use self::orphans::ReplicaMigrations;
@@ -77,6 +79,7 @@ use self::progress::FailoverHistory;
 use self::shutdown::Shutdown;
 use self::slot_migration::SlotMigrations;
 use self::step_down::Health;
+use self::switchover::{Requester, Switchovers, WritePause};
 use crate::dataset::Lineage;
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
@@ -88,14 +91,14 @@ pub use authority::{Authority, Reason};
 pub use availability::Availability;
 pub use decision::{Fence, Fenced};
 pub use detector::Gossip;
-pub use handover::{HandoverMessage, TIMEOUT_MS as HANDOVER_TIMEOUT_MS};
 pub use in_sync::ReplicationProgress;
 pub use message::{Claim, DataState, Message, Ping, Pong, Position, Report, SeqNo, Status};
-pub use progress::{Cause, FailoverRecord, HandoverState, Stage, Step};
+pub use progress::{Cause, FailoverRecord, Stage, Step, SwitchoverState};
 pub use replacement::ShardSize;
 pub use settings::{Settings, Timeout, TwoNodePolicy};
 pub use shutdown::ShutdownOutcome;
 pub use step_down::{HealthSample, Impairment, StepDown};
+pub use switchover::{SwitchoverMessage, TIMEOUT_MS as SWITCHOVER_TIMEOUT_MS};
 pub use voter_sets::VoterSets;
 
 /// Interval between pings to a peer.
@@ -136,7 +139,7 @@ pub enum Event {
     /// A timer tick, expected every 25 ms.
     Tick,
     /// A tick of an idle node, whose next one may come [`PING_MS`] later.
-    LastTickOfRound,
+    LastTickOfCycle,
     /// The topology, the voters, the leader or another part of the view has changed.
     LogChanged(LogView),
     /// A [`crate::frame::Body::Failover`] frame from the same cluster and generation has arrived. A generation is a
@@ -174,12 +177,12 @@ pub enum Event {
     /// The `availability-zone` of a node, possibly of this one.
     Zone(NodeId, String),
     /// CLUSTER FAILOVER; results in [`Effect::Reply`].
-    RequestHandover {
+    RequestSwitchover {
         client: u64,
     },
-    /// Like [`Event::RequestHandover`], but results in [`Effect::Force`] if the primary is down or fails before it
+    /// Like [`Event::RequestSwitchover`], but results in [`Effect::Force`] if the primary is down or fails before it
     /// hands over.
-    RequestHandoverOrForce {
+    RequestSwitchoverOrForce {
         client: u64,
     },
     /// CLUSTER FAILOVER FORCE or TAKEOVER; results in [`Effect::Force`] or [`Effect::Reply`].
@@ -200,7 +203,7 @@ pub enum Event {
     CancelShutdown,
     /// [`Effect::PauseWrites`] has taken effect: no write is running, and the replication stream ends at `position`.
     Paused {
-        round: SeqNo,
+        attempt: SeqNo,
         position: Position,
     },
 }
@@ -230,7 +233,7 @@ pub enum Effect {
     /// Start no writes before the monotonic time `until_ms`, and send [`Event::Paused`] when the running ones have
     /// finished.
     PauseWrites {
-        round: SeqNo,
+        attempt: SeqNo,
         until_ms: u64,
     },
     /// Resume writes, if this node is still a primary.
@@ -278,7 +281,7 @@ pub enum Effect {
 #[derive(Debug)]
 pub struct Failover {
     local: LocalView,
-    /// When the last ping round was sent.
+    /// When the last ping cycle was sent.
     pinged_at: u64,
     ticked_at: u64,
     detector: Detector,
@@ -290,7 +293,7 @@ pub struct Failover {
     migrations: ReplicaMigrations,
     slot_migrations: SlotMigrations,
     planning: Planning,
-    handovers: Handovers,
+    switchovers: Switchovers,
     pause: WritePause,
     shutdown: Shutdown,
     history: FailoverHistory,
@@ -318,7 +321,7 @@ impl Failover {
             migrations: ReplicaMigrations::default(),
             slot_migrations: SlotMigrations::default(),
             planning: Planning::default(),
-            handovers: Handovers::default(),
+            switchovers: Switchovers::default(),
             pause: WritePause::default(),
             shutdown: Shutdown::default(),
             history: FailoverHistory::default(),
@@ -336,8 +339,8 @@ impl Failover {
         self.detector.peers()
     }
 
-    /// Returns the number of the last ping round.
-    pub fn round(&self) -> u64 {
+    /// Returns the number of the last ping cycle.
+    pub fn cycle(&self) -> u64 {
         self.local.seq().number
     }
 
@@ -346,9 +349,9 @@ impl Failover {
         self.lease.authority()
     }
 
-    /// Returns the state of this node's handover, as in Redis's `master_failover_state`.
-    pub fn handover_state(&self) -> HandoverState {
-        self.handovers.state(&self.pause)
+    /// Returns the state of this node's switchover, as in Redis's `master_failover_state`.
+    pub fn switchover_state(&self) -> SwitchoverState {
+        self.switchovers.state(&self.pause)
     }
 
     /// Handles an event and returns its effects.
@@ -361,11 +364,11 @@ impl Failover {
             || !matches!(event, Event::Received { .. });
         match event {
             Event::Tick => self.tick(now),
-            Event::LastTickOfRound => {
+            Event::LastTickOfCycle => {
                 self.tick(now);
                 // Ping now if the next tick would be more than a tick too late for it.
                 if now.ms + PING_MS > self.next_ping_at(now.ms) + crate::machine::TICK_MS {
-                    self.ping(Round::Periodic, now);
+                    self.ping(PingKind::Periodic, now);
                 }
             }
             Event::LogChanged(log_view) => self.on_log_changed(log_view, now),
@@ -373,7 +376,7 @@ impl Failover {
             Event::LinkUp { node } => self.detector.link_up(node),
             Event::LinkLost { node } => {
                 self.detector.link_lost(node, now.ms);
-                self.handovers.forget_pause_position(node);
+                self.switchovers.forget_pause_position(node);
                 if test_disables(Rule::LostLinksProveNothing) {
                     self.on_process_exited(node);
                 }
@@ -395,11 +398,11 @@ impl Failover {
                 self.local.set_settings(settings);
                 self.detector.update_peers(now, &mut self.local);
             }
-            Event::RequestHandover { client } => {
-                self.request_handover(Requester::Client(client), now.ms)
+            Event::RequestSwitchover { client } => {
+                self.request_switchover(Requester::Client(client), now.ms)
             }
-            Event::RequestHandoverOrForce { client } => {
-                self.request_handover(Requester::ForcingClient(client), now.ms)
+            Event::RequestSwitchoverOrForce { client } => {
+                self.request_switchover(Requester::ForcingClient(client), now.ms)
             }
             Event::Forced {
                 client,
@@ -413,8 +416,8 @@ impl Failover {
             Event::CancelShutdown => self
                 .shutdown
                 .cancel(now.ms, &mut self.local, &mut self.pause),
-            Event::Paused { round, position } => {
-                self.pause.on_paused(round, position, &mut self.local)
+            Event::Paused { attempt, position } => {
+                self.pause.on_paused(attempt, position, &mut self.local)
             }
         }
         self.reconcile(now, checks_all_shards);
@@ -442,7 +445,7 @@ impl Failover {
         self.poll_gossip(now);
         self.lease.repeat_acceptance(&mut self.local);
         if now.ms >= self.next_ping_at(now.ms) {
-            self.ping(Round::Periodic, now);
+            self.ping(PingKind::Periodic, now);
         }
     }
 
@@ -453,21 +456,21 @@ impl Failover {
         self.local.set_data(data);
         self.needs_failover_check = true;
         if was_linked && !self.local.is_linked() {
-            self.ping(Round::Urgent, now);
+            self.ping(PingKind::Urgent, now);
         }
     }
 
     fn on_log_changed(&mut self, log_view: LogView, now: Now) {
         self.grants.update_voters(&log_view.voter_sets, now.ms);
         let before = self.local.shard_and_primary();
-        let has_open_proposal = self.handovers.has_open_proposal(&self.local);
+        let has_open_proposal = self.switchovers.has_open_proposal(&self.local);
         self.local.set_log(log_view);
         self.history.detect_primary_change(
             before,
             now.ms,
             &mut self.local,
             &self.detector,
-            &self.handovers,
+            &self.switchovers,
         );
         if has_open_proposal && self.history.is_promoted_unasked() {
             self.lease.on_late_promotion(&self.local);
@@ -498,13 +501,13 @@ impl Failover {
         }
         // Peers should learn promptly of new suspicions, and of claimed or released leases.
         if claim_changed || (has_changed && self.local.is_voter(self.local.id())) {
-            // Suspicions are urgent only for voters, which every round reaches.
-            let round = if claim_changed {
-                Round::Urgent
+            // Suspicions are urgent only for voters, which every cycle reaches.
+            let kind = if claim_changed {
+                PingKind::Urgent
             } else {
-                Round::Periodic
+                PingKind::Periodic
             };
-            self.ping(round, now);
+            self.ping(kind, now);
             self.lease
                 .update(now.ms, &mut self.local, &self.detector, &self.grants);
         }

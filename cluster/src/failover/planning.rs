@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Effect, Failover, HandoverMessage, LocalView, Message, Now};
+use super::{Effect, Failover, LocalView, Message, Now, SwitchoverMessage};
 use crate::id::NodeId;
 use crate::planner::{self, Health, NodeFacts};
 use crate::topology::{Change, Goal, GoalChange, PlanBasis, Role, Topology};
@@ -129,7 +129,7 @@ impl Failover {
                 true => self.on_drain_request(now.ms),
                 false => self
                     .local
-                    .send(replica, Message::Handover(HandoverMessage::Drain)),
+                    .send(replica, Message::Switchover(SwitchoverMessage::Drain)),
             }
         }
     }

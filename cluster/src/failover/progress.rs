@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Detector, Effect, Failover, Handovers, Lease, LocalView, Now};
+use super::{Detector, Effect, Failover, Lease, LocalView, Now, Switchovers};
 use crate::id::{NodeId, ShardId};
 use crate::view::Verdict;
 
@@ -122,20 +122,20 @@ struct Forced {
 
 /// The stage of a planned failover that involves this node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum HandoverState {
+pub enum SwitchoverState {
     #[default]
     Idle,
     WaitingForSync,
     InProgress,
 }
 
-impl HandoverState {
+impl SwitchoverState {
     /// Returns Redis's `master_failover_state`.
     pub fn name(self) -> &'static str {
         match self {
-            HandoverState::InProgress => "failover-in-progress",
-            HandoverState::Idle => "no-failover",
-            HandoverState::WaitingForSync => "waiting-for-sync",
+            SwitchoverState::InProgress => "failover-in-progress",
+            SwitchoverState::Idle => "no-failover",
+            SwitchoverState::WaitingForSync => "waiting-for-sync",
         }
     }
 }
@@ -156,7 +156,7 @@ impl FailoverHistory {
         (self.pending_promotion).is_some_and(|promotion| promotion.cause == Cause::Takeover)
     }
 
-    /// Whether this node has just been promoted, although no command or handover is waiting for that.
+    /// Whether this node has just been promoted, although no command or switchover is waiting for that.
     pub(super) fn is_promoted_unasked(&self) -> bool {
         (self.pending_promotion).is_some_and(|promotion| promotion.cause == Cause::Automatic)
     }
@@ -168,7 +168,7 @@ impl FailoverHistory {
         now: u64,
         local: &mut LocalView,
         detector: &Detector,
-        handovers: &Handovers,
+        switchovers: &Switchovers,
     ) {
         let after = local.shard_and_primary();
         if before == after {
@@ -190,7 +190,7 @@ impl FailoverHistory {
         }
         let forced = self.forced.filter(|forced| now < forced.at + FORCED_MS);
         let last_seen_at = detector.reported_at(from);
-        let (cause, started_at) = match (handovers.proposed(), forced) {
+        let (cause, started_at) = match (switchovers.proposed(), forced) {
             (Some(planned), _) => planned,
             (None, Some(Forced { cause, at, .. })) => (cause, at),
             (None, None) if last_seen_at > 0 => (Cause::Automatic, last_seen_at),

@@ -4,7 +4,7 @@
 //! A primary requests no lease (permission to serve) until then, and proposes the promotion of a replica that has more.
 //! In durable mode a replica is not eligible for promotion until then, or until it has synced again.
 //!
-//! The comparison also undoes a late handover. If the successor in an async pair fails after it has logged its promotion,
+//! The comparison also undoes a late switchover. If the successor in an async pair fails after it has logged its promotion,
 //! the primary resumes writes, and the promotion is committed when the successor returns, however much later that is.
 
 use super::{DataState, Detector, LocalView};
@@ -21,8 +21,8 @@ pub(super) struct Restart {
     /// The node's files need no comparison any more.
     pub(super) is_verified: bool,
     proposed_at: Option<u64>,
-    /// Only replies to ping rounds after this one count.
-    after_round: u64,
+    /// Only replies to ping cycles after this one count.
+    after_cycle: u64,
 }
 
 impl Restart {
@@ -32,14 +32,14 @@ impl Restart {
         Restart {
             is_verified: incarnation <= 1 || test_disables(Rule::RestartsCompareOffsets),
             proposed_at: None,
-            after_round: 0,
+            after_cycle: 0,
         }
     }
 
     /// Requires another comparison, with the offsets that peers report from now on.
     pub(super) fn verify_again(&mut self, local: &LocalView) {
         self.is_verified = false;
-        self.after_round = local.seq().number;
+        self.after_cycle = local.seq().number;
     }
 
     /// Compares offsets if this node has restarted with all of its files. `serves_alone` is set if it may serve without
@@ -61,7 +61,7 @@ impl Restart {
             self.is_verified = data.is_linked || local.is_current();
             return None;
         }
-        match compare(shard, data, self.after_round, local, detector) {
+        match compare(shard, data, self.after_cycle, local, detector) {
             Comparison::UpToDate => self.is_verified = true,
             Comparison::Behind(replica, theirs) if is_primary && theirs.is_promotable() => {
                 return Some((shard, replica));
@@ -110,7 +110,7 @@ pub(super) fn has_synced(shard: &Shard, replica: NodeId, data: DataState) -> boo
 fn compare(
     id: ShardId,
     data: DataState,
-    after_round: u64,
+    after_cycle: u64,
     local: &LocalView,
     detector: &Detector,
 ) -> Comparison {
@@ -126,7 +126,7 @@ fn compare(
     let mut best: Option<(NodeId, DataState)> = None;
     for node in members.filter(|&node| node != local.id()) {
         let is_down = detector.suspects_node(node);
-        match detector.data_in_pong_after(node, after_round) {
+        match detector.data_in_pong_after(node, after_cycle) {
             Some(Some(theirs)) if theirs.is_complete && (is_durable || !is_down) => {
                 has_second_copy = true;
                 let may_serve = node == shard.primary || theirs.priority > 0;

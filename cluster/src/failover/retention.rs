@@ -1,4 +1,4 @@
-//! Keeps the former primary promotable after a handover to the only in-sync replica.
+//! Keeps the former primary promotable after a switchover to the only in-sync replica.
 //!
 //! That promotion empties the in-sync set, so the shard would need an operator if the successor died next. The successor
 //! therefore promises beforehand to acknowledge nothing alone at the revision that its promotion creates. While that
@@ -14,7 +14,7 @@ use crate::topology::{AckMode, Change, InSync, Shard};
 /// Interval between proposals.
 const PROPOSAL_MS: u64 = 500;
 
-/// The promise, as both nodes remember it. It outlives a cancelled handover, whose messages may still arrive.
+/// The promise, as both nodes remember it. It outlives a cancelled switchover, whose messages may still arrive.
 #[derive(Debug)]
 pub(super) struct Retention {
     shard: ShardId,

@@ -1,6 +1,6 @@
 //! The parameters that govern failure detection and failover.
 
-use super::{HANDOVER_TIMEOUT_MS, ShardSize};
+use super::{SWITCHOVER_TIMEOUT_MS, ShardSize};
 use crate::topology::AckMode;
 
 /// The behaviour of a primary that starts while the other of two voters is down.
@@ -78,7 +78,7 @@ impl Default for Settings {
             stall_timeout_ms: Some(7000),
             dead_member_timeout_ms: Some(300_000),
             replica_validity_factor: Some(10),
-            manual_failover_timeout_ms: HANDOVER_TIMEOUT_MS,
+            manual_failover_timeout_ms: SWITCHOVER_TIMEOUT_MS,
             shard_size: ShardSize::Undeclared,
             two_node_policy: TwoNodePolicy::PrimarySurvives,
             ack_mode: AckMode::Async,

@@ -1,9 +1,9 @@
-//! Handover before shutdown: the primary offers its role to a replica, which proceeds as if it had received CLUSTER
+//! Switchover before shutdown: the primary offers its role to a replica, which proceeds as if it had received CLUSTER
 //! FAILOVER.
 //!
 //! ```text
 //!   primary                                 replica
-//!   Offered, resent every 100 ms ─────────▶ requests a pause, catches up, proposes (handover.rs)
+//!   Offered, resent every 100 ms ─────────▶ requests a pause, catches up, proposes (switchover.rs)
 //!     └── no request within 2 s, or cancelled: try the next replica
 //!   a replica has the data but is not in the in-sync set yet: wait for it
 //!   demoted and replicating from the new primary ──▶ ShutdownReady
@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Detector, Effect, HandoverMessage, LocalView, Message, RETRY_MS, SeqNo, WritePause};
+use super::{Detector, Effect, LocalView, Message, RETRY_MS, SeqNo, SwitchoverMessage, WritePause};
 use crate::id::{NodeId, ShardId};
 
 /// How long a replica has to respond to an offer.
@@ -22,9 +22,9 @@ const HEARTBEAT_WAIT_MS: u64 = 1000;
 /// How long the demoted node waits for its replication link to the new primary.
 const RECONNECT_MS: u64 = 2000;
 
-/// A handover that is in progress because this primary is shutting down.
+/// A switchover that is in progress because this primary is shutting down.
 #[derive(Debug)]
-struct ShutdownHandover {
+struct ShutdownSwitchover {
     shard: ShardId,
     /// Distinguishes this offer from withdrawn ones.
     offer: SeqNo,
@@ -38,10 +38,10 @@ struct ShutdownHandover {
     demoted_at: Option<u64>,
 }
 
-/// The result of a handover before shutdown.
+/// The result of a switchover before shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ShutdownOutcome {
-    /// The node owns no slots, so no handover is needed.
+    /// The node owns no slots, so no switchover is needed.
     NotNeeded,
     /// The given replica was promoted.
     Replaced(NodeId),
@@ -49,11 +49,11 @@ pub enum ShutdownOutcome {
     Failed(&'static str),
 }
 
-/// The handover in progress, if any.
+/// The switchover in progress, if any.
 #[derive(Debug, Default)]
 pub(super) struct Shutdown {
-    handover: Option<ShutdownHandover>,
-    /// Number of handovers started; identifies offers.
+    switchover: Option<ShutdownSwitchover>,
+    /// Number of switchovers started; identifies offers.
     count: u64,
 }
 
@@ -63,7 +63,7 @@ impl Shutdown {
             return local.emit(Effect::ShutdownReady(ShutdownOutcome::NotNeeded));
         };
         self.count += 1;
-        self.handover = Some(ShutdownHandover {
+        self.switchover = Some(ShutdownSwitchover {
             shard,
             offer: local.seq_no(self.count),
             started_at: now,
@@ -75,15 +75,15 @@ impl Shutdown {
         });
     }
 
-    /// Cancels the handover. A committed promotion is not undone.
+    /// Cancels the switchover. A committed promotion is not undone.
     pub(super) fn cancel(&mut self, now: u64, local: &mut LocalView, pause: &mut WritePause) {
-        if self.handover.take().is_some() {
+        if self.switchover.take().is_some() {
             pause.abort(None, now, local);
         }
     }
 
     pub(super) fn is_current_offer(&self, offer: SeqNo) -> bool {
-        self.handover.as_ref().map(|handover| handover.offer) == Some(offer)
+        self.switchover.as_ref().map(|switchover| switchover.offer) == Some(offer)
     }
 
     pub(super) fn check(
@@ -93,29 +93,29 @@ impl Shutdown {
         detector: &Detector,
         pause: &WritePause,
     ) {
-        let Some(handover) = &mut self.handover else {
+        let Some(switchover) = &mut self.switchover else {
             return;
         };
-        let outcome = if local.primary_shard() != Some(handover.shard) {
-            handover.finish(now, local)
-        } else if now >= handover.deadline {
+        let outcome = if local.primary_shard() != Some(switchover.shard) {
+            switchover.finish(now, local)
+        } else if now >= switchover.deadline {
             let reason = "no replica took over before the timeout";
             Some(ShutdownOutcome::Failed(reason))
         } else if pause.is_active() {
             None
         } else {
-            let failure = handover.offer(now, local, detector);
+            let failure = switchover.offer(now, local, detector);
             failure.map(ShutdownOutcome::Failed)
         };
         if let Some(outcome) = outcome {
-            self.handover = None;
+            self.switchover = None;
             local.emit(Effect::ShutdownReady(outcome));
         }
     }
 }
 
-impl ShutdownHandover {
-    /// Completes the handover once this node has been demoted or its shard removed.
+impl ShutdownSwitchover {
+    /// Completes the switchover once this node has been demoted or its shard removed.
     fn finish(&mut self, now: u64, local: &LocalView) -> Option<ShutdownOutcome> {
         let demoted_at = *self.demoted_at.get_or_insert(now);
         let has_timed_out = now >= self.deadline || now >= demoted_at + RECONNECT_MS;
@@ -125,7 +125,7 @@ impl ShutdownHandover {
         (local.is_linked() || has_timed_out).then_some(ShutdownOutcome::Replaced(shard.primary))
     }
 
-    /// Offers the role to a replica. Returns the reason if the handover has failed.
+    /// Offers the role to a replica. Returns the reason if the switchover has failed.
     fn offer(
         &mut self,
         now: u64,
@@ -149,11 +149,11 @@ impl ShutdownHandover {
         }
         if now >= self.sent_at + RETRY_MS {
             self.sent_at = now;
-            let offered = HandoverMessage::Offered {
+            let offered = SwitchoverMessage::Offered {
                 offer: self.offer,
                 epoch: shard.epoch,
             };
-            local.send(*self.offered.last()?, Message::Handover(offered));
+            local.send(*self.offered.last()?, Message::Switchover(offered));
         }
         None
     }

@@ -16,7 +16,7 @@ use crate::adoption::{AdoptedConfig, AdoptedConfigs};
 use crate::frame::Body;
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::nodes_conf::NodesConf;
-use crate::raft::Engine;
+use crate::raft::RaftNode;
 use crate::raft::state::State;
 use crate::record::{Generation, Identity};
 use crate::topology::Address;
@@ -87,10 +87,10 @@ impl Machine {
             group: None,
         };
         let required = configs.required_nodes(&topology);
-        let engine = Engine::new(raft_id, Engine::empty_log(State::new(topology)))?;
+        let raft = RaftNode::new(raft_id, RaftNode::empty_log(State::new(topology)))?;
         let ids = super::IdGenerator::new(options.seed);
         // The empty range means that no Raft entries are stored.
-        let mut machine = Machine::from_parts(identity, engine, options.address, ids, 1..1);
+        let mut machine = Machine::from_parts(identity, raft, options.address, ids, 1..1);
         let adoption = machine.adoption.insert(Adoption {
             local,
             configs,
@@ -161,7 +161,7 @@ impl Machine {
             joining: None,
             ..self.identity().clone()
         };
-        let log = Engine::initial_log(raft_id, State::new(topology));
+        let log = RaftNode::initial_log(raft_id, State::new(topology));
         self.replace_log(identity, log, Vec::new(), client);
     }
 }

@@ -4,7 +4,7 @@ use super::proposals::Proposer;
 use super::{LocalNode, Machine, REQUEST_TIMEOUT_TICKS, admission, group};
 use crate::frame::Body;
 use crate::id::{ClusterId, NodeId, ShardId};
-use crate::raft::Engine;
+use crate::raft::RaftNode;
 use crate::raft::state::{Proposal, State};
 use crate::record::{Generation, Identity};
 use crate::refusal::Refusal;
@@ -175,7 +175,7 @@ impl Machine {
         // The intended cluster size (the layout) is still set only if the old cluster never finished forming. It
         // carries over.
         topology.set_layout(self.topology().layout());
-        let log = Engine::initial_log(1, State::new(topology));
+        let log = RaftNode::initial_log(1, State::new(topology));
         self.replace_log(identity, log, Vec::new(), client);
     }
 

@@ -5,7 +5,7 @@
 //! [generation](crate::record::Generation): it restarts Raft from its own log, as the only voter. FORCE does so only if
 //! the local log cannot lack a committed entry; TAKEOVER does so regardless.
 //!
-//! The primary of a pair accepts FORCE too while the other node is unreachable. It cannot otherwise settle a handover
+//! The primary of a pair accepts FORCE too while the other node is unreachable. It cannot otherwise settle a switchover
 //! that was interrupted, or take that node out of the in-sync set.
 
 use super::leader_contact::QUORUM_TIMEOUT_TICKS;

@@ -1,6 +1,6 @@
 //! Tracks the Raft leader, and how long this node has been out of contact with one.
 
-use crate::raft::Engine;
+use crate::raft::RaftNode;
 use crate::topology::RaftId;
 
 /// Ticks without a leader after which the quorum is considered lost (1 s). An election takes much less.
@@ -32,17 +32,17 @@ impl LeaderContact {
     }
 
     /// Advances and returns the number of ticks since the last Raft message.
-    pub(super) fn tick_silence(&mut self, engine: &Engine) -> u32 {
-        self.silent_ticks = match engine.is_leader() {
+    pub(super) fn tick_silence(&mut self, raft: &RaftNode) -> u32 {
+        self.silent_ticks = match raft.is_leader() {
             true => 0,
             false => self.silent_ticks.wrapping_add(1),
         };
         self.silent_ticks
     }
 
-    pub(super) fn tick_leaderless(&mut self, engine: &Engine) {
-        let is_live = engine.is_voter() || self.silent_ticks <= QUORUM_TIMEOUT_TICKS;
-        self.leaderless_ticks = match engine.leader() != 0 && is_live {
+    pub(super) fn tick_leaderless(&mut self, raft: &RaftNode) {
+        let is_live = raft.is_voter() || self.silent_ticks <= QUORUM_TIMEOUT_TICKS;
+        self.leaderless_ticks = match raft.leader() != 0 && is_live {
             true => 0,
             false => self.leaderless_ticks.saturating_add(1),
         };

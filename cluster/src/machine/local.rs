@@ -9,7 +9,7 @@ use super::{Effect, admission};
 use crate::frame::{Body, ClusterSummary, Frame, Hello, VERSION};
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::raft::state::{JoinRequest, Membership};
-use crate::raft::{Engine, LogGap, ReadyBatch};
+use crate::raft::{LogGap, RaftNode, ReadyBatch};
 use crate::record::{Generation, Identity, Joining, Takeover};
 use crate::refusal::{Obstacle, Refusal};
 use crate::slot::SlotSet;
@@ -20,7 +20,7 @@ use crate::topology::{Address, Applied, Member, RaftId, Role, Shard, Topology};
 #[derive(Debug)]
 pub(crate) struct LocalNode {
     identity: Identity,
-    engine: Engine,
+    raft: RaftNode,
     /// Senders of Raft messages, for replies to nodes that the topology does not list yet.
     routes: BTreeMap<RaftId, NodeId>,
     /// The last reported value of [`LocalNode::pending_demotions`].
@@ -29,19 +29,19 @@ pub(crate) struct LocalNode {
 }
 
 impl LocalNode {
-    pub(super) fn new(identity: Identity, engine: Engine) -> LocalNode {
+    pub(super) fn new(identity: Identity, raft: RaftNode) -> LocalNode {
         LocalNode {
             identity,
-            engine,
+            raft,
             routes: BTreeMap::new(),
             reported_demotions: BTreeSet::new(),
             effects: Vec::new(),
         }
     }
 
-    pub(super) fn install(&mut self, identity: Identity, engine: Engine) {
+    pub(super) fn install(&mut self, identity: Identity, raft: RaftNode) {
         self.identity = identity;
-        self.engine = engine;
+        self.raft = raft;
         // Raft IDs are valid for one log only.
         self.routes.clear();
     }
@@ -54,16 +54,16 @@ impl LocalNode {
         &self.identity
     }
 
-    pub(super) fn raft(&self) -> &Engine {
-        &self.engine
+    pub(super) fn raft(&self) -> &RaftNode {
+        &self.raft
     }
 
-    pub(super) fn raft_mut(&mut self) -> &mut Engine {
-        &mut self.engine
+    pub(super) fn raft_mut(&mut self) -> &mut RaftNode {
+        &mut self.raft
     }
 
     pub(super) fn topology(&self) -> &Topology {
-        &self.engine.state().topology
+        &self.raft.state().topology
     }
 
     pub(super) fn member(&self, node: NodeId) -> Option<&Member> {
@@ -101,7 +101,7 @@ impl LocalNode {
     pub(super) fn supersede(&mut self, generation: Generation, sponsor: Joining) {
         self.identity.newer_generation = Some(generation);
         self.start_join(sponsor);
-        self.engine.step_down();
+        self.raft.step_down();
     }
 
     pub(super) fn add_route(&mut self, id: RaftId, node: NodeId) {
@@ -143,7 +143,7 @@ impl LocalNode {
 
     /// Whether the node has applied any of its log. False between admission and the first snapshot.
     pub(super) fn has_log(&self) -> bool {
-        self.engine.log().applied() > 0
+        self.raft.log().applied() > 0
     }
 
     pub(super) fn is_alone(&self) -> bool {
@@ -187,16 +187,16 @@ impl LocalNode {
     /// Whether `raft_id` is a voter or a learner. A member may be neither: a new generation starts with only its
     /// creator in the Raft configuration.
     pub(super) fn is_in_raft_config(&self, raft_id: RaftId) -> bool {
-        let conf = self.engine.log().conf();
+        let conf = self.raft.log().conf();
         conf.voters.contains(&raft_id) || conf.learners.contains(&raft_id)
     }
 
     /// Returns the member's Raft role, or `None` if it has not joined this generation.
     pub(super) fn raft_role(&self, member: &Member) -> Option<RaftRole> {
-        let log = self.engine.log();
-        let (matched, is_active) = self.engine.progress_of(member.raft_id)?;
+        let log = self.raft.log();
+        let (matched, is_active) = self.raft.progress_of(member.raft_id)?;
         Some(match member.raft_id {
-            id if id == self.engine.id() => RaftRole::Leader,
+            id if id == self.raft.id() => RaftRole::Leader,
             id if log.conf().voters.contains(&id) => RaftRole::Follower,
             _ if is_active && matched > 0 && matched >= log.commit() => RaftRole::Eligible,
             _ => RaftRole::Lagging,
@@ -270,13 +270,13 @@ impl LocalNode {
     /// Removes a Raft ID that belongs to no member. One is left behind if a node is removed while it is being
     /// readmitted.
     pub(super) fn remove_orphaned_id(&mut self) -> bool {
-        let conf = self.engine.log().conf();
+        let conf = self.raft.log().conf();
         let mut ids = conf.voters.iter().chain(&conf.learners);
         let is_orphaned = |&&id: &&RaftId| self.topology().member_by_raft_id(id).is_none();
-        let Some(&orphan) = ids.find(is_orphaned).filter(|&&id| id != self.engine.id()) else {
+        let Some(&orphan) = ids.find(is_orphaned).filter(|&&id| id != self.raft.id()) else {
             return false;
         };
-        self.engine
+        self.raft
             .propose_membership(orphan, &Membership::Supersede(orphan))
     }
 
@@ -286,7 +286,7 @@ impl LocalNode {
             let primary = self.topology().shards().get(&shard)?.primary;
             (primary != candidate).then_some(primary)
         };
-        let promotions = self.engine.pending_promotions();
+        let promotions = self.raft.pending_promotions();
         promotions.into_iter().filter_map(demoted).collect()
     }
 
@@ -415,7 +415,7 @@ impl LocalNode {
         if self.is_superseded() {
             return Err(Refusal::Superseded);
         }
-        match self.engine.possible_gap()? {
+        match self.raft.possible_gap()? {
             Some(LogGap::Voters(count)) => Err(Refusal::NoQuorum(count)),
             Some(LogGap::NotVoter) => Err(Refusal::NotVoter),
             None if !request.is_in_sync => Err(Refusal::ForcedNotInSync),
@@ -426,13 +426,13 @@ impl LocalNode {
     /// Transfers Raft leadership so that another leader can remove this node. Returns whether it took a step toward
     /// that.
     pub(super) fn transfer_leadership(&mut self, peers: &Peers) -> bool {
-        let voters = self.engine.log().conf().voters.clone();
-        let other_voters = voters.iter().filter(|&&voter| voter != self.engine.id());
-        let matched = |voter: RaftId| self.engine.progress_of(voter).map(|(matched, _)| matched);
+        let voters = self.raft.log().conf().voters.clone();
+        let other_voters = voters.iter().filter(|&&voter| voter != self.raft.id());
+        let matched = |voter: RaftId| self.raft.progress_of(voter).map(|(matched, _)| matched);
         let successor = other_voters.copied().max_by_key(|&voter| matched(voter));
         match successor {
             Some(successor) => {
-                self.engine.transfer_leader(successor);
+                self.raft.transfer_leader(successor);
                 true
             }
             // There is no other voter yet.

@@ -18,7 +18,7 @@ use super::store::StoreState;
 use super::{LocalNode, Machine, REQUEST_TIMEOUT_TICKS, RETRY_TICKS, group};
 use crate::frame::{Body, ClusterSummary, Frame, Hello};
 use crate::id::{ClusterId, NodeId};
-use crate::raft::Engine;
+use crate::raft::RaftNode;
 use crate::raft::state::JoinRequest;
 use crate::record::{Generation, Identity, Joining};
 use crate::refusal::Refusal;
@@ -470,7 +470,7 @@ impl Machine {
             // The adopted topology already describes the new cluster.
             state.topology.cluster = cluster;
         }
-        let log = Engine::empty_log(state);
+        let log = RaftNode::empty_log(state);
         self.replace_log(identity, log, Vec::new(), None);
     }
 

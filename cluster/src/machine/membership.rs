@@ -9,7 +9,7 @@ use super::{LocalNode, Machine};
 use crate::frame::Body;
 use crate::id::NodeId;
 use crate::raft::state::{JoinRequest, Membership, Proposal, Request};
-use crate::raft::{Engine, Message};
+use crate::raft::{Message, RaftNode};
 use crate::switches::{Rule, test_disables};
 use crate::topology::{Admission, Change, Layout, RaftId};
 
@@ -74,7 +74,7 @@ impl MembershipQueue {
                 continue;
             }
             if let Some(node) = local.node_of(message.to) {
-                local.send(node, Body::Raft(Engine::to_bytes(&message)));
+                local.send(node, Body::Raft(RaftNode::to_bytes(&message)));
             }
         }
     }

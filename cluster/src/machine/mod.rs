@@ -7,6 +7,12 @@
 //! No event is processed while a write to disk is in flight, so no message or reply depends on state that a crash could
 //! lose.
 //!
+//! **States.** A node is alone, joining another cluster (`join`), or a member with a log. It may be superseded by a higher
+//! generation, and then joins again.
+//!
+//! **Calls.** [`Machine::create`] or [`Machine::recover`] comes first, and then [`Machine::handle`] for each event. The
+//! effects must be carried out in order, and each write must be answered with [`Event::Persisted`].
+//!
 //! | module | contents |
 //! |---|---|
 //! | `address` | this node's own address |
@@ -91,7 +97,7 @@ use crate::id::{ClusterId, NodeId, ShardId};
 use crate::id_generator::IdGenerator;
 use crate::raft::state::State;
 pub use crate::raft::state::{JoinRequest, Proposal, Request, RequestSeq};
-use crate::raft::{Engine, InvalidMessage};
+use crate::raft::{InvalidMessage, RaftNode};
 use crate::record::{self, Damaged, Generation, Identity, LocalState, Records};
 use crate::refusal::Refusal;
 use crate::switches::{Rule, test_disables};
@@ -187,9 +193,9 @@ impl Machine {
             topology.apply_layout();
         }
         let state = State::new(topology);
-        let log = Engine::initial_log(1, state);
-        let engine = Engine::new(1, log).expect("the initial log is valid");
-        let mut machine = Machine::from_parts(identity, engine, options.address, ids, 2..2);
+        let log = RaftNode::initial_log(1, state);
+        let raft = RaftNode::new(1, log).expect("the initial log is valid");
+        let mut machine = Machine::from_parts(identity, raft, options.address, ids, 2..2);
         let local = &mut machine.local;
         let mut writes = ready::base_writes(local.identity(), local.raft().log());
         writes.extend(machine.store.local_state_writes(machine.local_state));
@@ -206,9 +212,9 @@ impl Machine {
     ) -> Result<(Machine, Vec<Effect>), Damaged> {
         let (mut identity, log, entries) = record::read(records)?;
         identity.incarnation += 1;
-        let engine = Engine::new(identity.raft_id, log).map_err(Damaged)?;
+        let raft = RaftNode::new(identity.raft_id, log).map_err(Damaged)?;
         let ids = IdGenerator::new(seed);
-        let mut machine = Machine::from_parts(identity, engine, address, ids, entries.clone());
+        let mut machine = Machine::from_parts(identity, raft, address, ids, entries.clone());
         machine.local_state = record::read_local_state(records)?;
         machine.store = StoreState::new(entries, machine.local_state);
         machine.store.persist_identity(&mut machine.local);
@@ -218,7 +224,7 @@ impl Machine {
 
     fn from_parts(
         identity: Identity,
-        engine: Engine,
+        raft: RaftNode,
         address: Address,
         ids: IdGenerator,
         entries: std::ops::Range<u64>,
@@ -229,7 +235,7 @@ impl Machine {
             retained: None,
         };
         let mut machine = Machine {
-            local: LocalNode::new(identity, engine),
+            local: LocalNode::new(identity, raft),
             local_state,
             inbox: Inbox::default(),
             store: StoreState::new(entries, local_state),
@@ -487,7 +493,7 @@ impl Machine {
     }
 
     fn step(&mut self, from: NodeId, bytes: &[u8]) {
-        let Some(sender) = Engine::sender(bytes) else {
+        let Some(sender) = RaftNode::sender(bytes) else {
             self.dropped_frames += 1;
             return;
         };

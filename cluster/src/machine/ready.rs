@@ -2,7 +2,7 @@
 //! log, as when the node joins or leaves a cluster.
 
 use super::{Effect, Machine};
-use crate::raft::{Engine, Log, Progress, ReadyBatch, RequestResult};
+use crate::raft::{Log, Progress, RaftNode, ReadyBatch, RequestResult};
 use crate::record::{self, Identity, Write};
 use crate::switches::{Rule, test_disables};
 use crate::topology::Applied;
@@ -22,7 +22,7 @@ pub(super) enum AfterWrite {
 #[derive(Debug)]
 pub(super) struct NewLog {
     identity: Identity,
-    engine: Engine,
+    raft: RaftNode,
     /// Results of the proposals that the new log commits.
     results: Vec<RequestResult>,
     /// The client to reply to after installation.
@@ -154,11 +154,11 @@ impl Machine {
         let mut writes = self.store.entry_deletions();
         writes.extend(base_writes(&identity, &log));
         writes.extend(self.store.local_state_writes(self.local_state));
-        match Engine::new(identity.raft_id, log) {
-            Ok(engine) => {
+        match RaftNode::new(identity.raft_id, log) {
+            Ok(raft) => {
                 let new_log = NewLog {
                     identity,
-                    engine,
+                    raft,
                     results,
                     client,
                 };
@@ -176,7 +176,7 @@ impl Machine {
     fn install_log(&mut self, new_log: NewLog) {
         let old_cluster = self.identity().cluster;
         let had_peers = self.topology().members().len() > 1;
-        self.local.install(new_log.identity, new_log.engine);
+        self.local.install(new_log.identity, new_log.raft);
         if had_peers && self.identity().cluster != old_cluster && self.local.is_alone() {
             self.inbox.refuse_changes(&mut self.local);
         }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use raft::eraftpb::{ConfChangeType, ConfState, Entry, EntryType, HardState};
 
 use super::state::{Membership, Proposal, Request, RequestResult, State, Warrant, decode, encode};
-use super::{Engine, Log, nesting, read_membership};
+use super::{Log, RaftNode, nesting, read_membership};
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::switches::{Rule, test_disables};
@@ -70,7 +70,7 @@ pub(crate) fn message_version(bytes: &[u8]) -> ClusterVersion {
     entries.filter_map(entry_version).fold(version, Ord::max)
 }
 
-impl Engine {
+impl RaftNode {
     /// Visits the current voter set, then the set after each unapplied membership change.
     fn for_each_voter_set(&self, mut visit: impl FnMut(&BTreeSet<RaftId>)) -> Result<(), Refusal> {
         let log = self.log();

@@ -48,7 +48,7 @@ const LEARNER_HEARTBEAT_TICKS: u64 = 20;
 const ELECTION_STRETCH: u64 = 3;
 
 /// A Raft node with its in-memory log and applied state.
-pub(crate) struct Engine {
+pub(crate) struct RaftNode {
     node: RawNode<Log>,
     id: RaftId,
     /// The learners that were recently sent a heartbeat, and at which tick.
@@ -56,12 +56,12 @@ pub(crate) struct Engine {
     ticks: u64,
 }
 
-/// One Raft `Ready`, to be completed by [`Engine::finish`].
+/// One Raft `Ready`, to be completed by [`RaftNode::finish`].
 pub(crate) struct ReadyBatch {
     ready: Ready,
     /// Leader messages to send at once, so that followers persist entries in parallel with the leader.
     pub(crate) early_messages: Vec<Message>,
-    /// Changes that must be durable before [`Engine::finish`].
+    /// Changes that must be durable before [`RaftNode::finish`].
     pub(crate) changes: LogChanges,
     messages: Vec<Message>,
 }
@@ -78,12 +78,12 @@ pub(crate) struct LogChanges {
     pub(crate) entries: Vec<Entry>,
 }
 
-/// The output of [`Engine::finish`].
+/// The output of [`RaftNode::finish`].
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     pub(crate) messages: Vec<Message>,
     pub(crate) results: Vec<RequestResult>,
-    /// Results of [`Engine::read_index`]: the request context and the commit index.
+    /// Results of [`RaftNode::read_index`]: the request context and the commit index.
     pub(crate) read_indexes: Vec<(Vec<u8>, u64)>,
     /// Whether the applied state has changed.
     pub(crate) has_changed: bool,
@@ -107,9 +107,9 @@ impl LogChanges {
     }
 }
 
-impl std::fmt::Debug for Engine {
+impl std::fmt::Debug for RaftNode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Engine")
+        f.debug_struct("RaftNode")
             .field("id", &self.id)
             .field("role", &self.node.raft.state)
             .field("term", &self.node.raft.term)
@@ -117,9 +117,9 @@ impl std::fmt::Debug for Engine {
     }
 }
 
-impl Engine {
+impl RaftNode {
     /// Starts a Raft node from a log. Fails if the log is invalid.
-    pub(crate) fn new(id: RaftId, log: Log) -> Result<Engine, String> {
+    pub(crate) fn new(id: RaftId, log: Log) -> Result<RaftNode, String> {
         let config = Config {
             id,
             applied: log.applied(),
@@ -136,7 +136,7 @@ impl Engine {
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&config, log, &logger).map_err(|error| error.to_string())?;
-        Ok(Engine {
+        Ok(RaftNode {
             node,
             id,
             heartbeat_sent: BTreeMap::new(),
@@ -328,7 +328,7 @@ impl Engine {
             && raft.lead_transferee.is_none()
     }
 
-    /// Proposes a membership change. The caller must check [`Engine::may_change_members`] first.
+    /// Proposes a membership change. The caller must check [`RaftNode::may_change_members`] first.
     pub(crate) fn propose_membership(&mut self, id: RaftId, membership: &Membership) -> bool {
         let kind = match membership {
             Membership::Admit(_) | Membership::Demote(_) => ConfChangeType::AddLearnerNode,
@@ -500,7 +500,7 @@ impl Engine {
 /// Splits a leader's messages into those that may be sent at once and the rest.
 ///
 /// All must wait if the term is not durable yet, as when a sole voter elects itself. Snapshots wait because
-/// [`Engine::finish`] reports them as sent.
+/// [`RaftNode::finish`] reports them as sent.
 fn split_messages(ready: &mut Ready, is_new_term: bool) -> (Vec<Message>, Vec<Message>) {
     let is_early =
         |message: &Message| !is_new_term && message.get_msg_type() != MessageType::MsgSnapshot;

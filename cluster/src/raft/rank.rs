@@ -1,6 +1,6 @@
 //! Staggered election timeouts.
 //!
-//! Random timeouts sometimes collide, and each split vote costs a round. Here the voters' timeouts are three ticks
+//! Random timeouts sometimes collide, and each split vote costs an election. Here the voters' timeouts are three ticks
 //! apart, so the first candidate's request arrives before the second one campaigns.
 
 use crate::topology::RaftId;

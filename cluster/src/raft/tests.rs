@@ -22,10 +22,10 @@ fn initial_state(id_byte: u8) -> State {
 }
 
 /// Processes batches until idle, treating every write as durable at once.
-fn drain(engine: &mut Engine) -> Progress {
+fn drain(raft: &mut RaftNode) -> Progress {
     let mut all = Progress::default();
-    while let Some(batch) = engine.ready() {
-        let progress = engine.finish(batch);
+    while let Some(batch) = raft.ready() {
+        let progress = raft.finish(batch);
         all.messages.extend(progress.messages);
         all.results.extend(progress.results);
         all.has_changed |= progress.has_changed;
@@ -35,11 +35,11 @@ fn drain(engine: &mut Engine) -> Progress {
 
 #[test]
 fn single_node_elects_itself_and_deduplicates_requests() {
-    let mut engine =
-        Engine::new(1, Engine::initial_log(1, initial_state(1))).expect("the initial log is valid");
-    engine.campaign_if_sole_voter();
-    drain(&mut engine);
-    assert!(engine.is_leader());
+    let mut raft = RaftNode::new(1, RaftNode::initial_log(1, initial_state(1)))
+        .expect("the initial log is valid");
+    raft.campaign_if_sole_voter();
+    drain(&mut raft);
+    assert!(raft.is_leader());
     let node = NodeId::new([1; 20]);
     let proposal = Proposal::Change(Change::AddSlots {
         node,
@@ -54,20 +54,20 @@ fn single_node_elects_itself_and_deduplicates_requests() {
         seq,
         proposal,
     };
-    assert!(engine.propose(&request) && engine.propose(&request));
-    let progress = drain(&mut engine);
+    assert!(raft.propose(&request) && raft.propose(&request));
+    let progress = drain(&mut raft);
     assert_eq!(progress.results.len(), 1);
     assert!(progress.results[0].outcome.is_ok() && progress.has_changed);
-    let shards = engine.state().topology.shards();
+    let shards = raft.state().topology.shards();
     assert!(shards.values().all(|shard| shard.slots.len() == 16384));
 }
 
 #[test]
 fn compacts_by_entry_count() {
-    let mut engine =
-        Engine::new(1, Engine::initial_log(1, initial_state(1))).expect("the initial log is valid");
-    engine.campaign_if_sole_voter();
-    drain(&mut engine);
+    let mut raft = RaftNode::new(1, RaftNode::initial_log(1, initial_state(1)))
+        .expect("the initial log is valid");
+    raft.campaign_if_sole_voter();
+    drain(&mut raft);
     let node = NodeId::new([1; 20]);
     for number in 1..2000 {
         let proposal = Proposal::Change(Change::BumpEpoch { node });
@@ -75,15 +75,15 @@ fn compacts_by_entry_count() {
             incarnation: 1,
             number,
         };
-        assert!(engine.propose(&Request {
+        assert!(raft.propose(&Request {
             origin: node,
             seq,
             proposal
         }));
-        drain(&mut engine);
-        engine.compact();
+        drain(&mut raft);
+        raft.compact();
     }
-    let log = engine.log();
+    let log = raft.log();
     assert!(log.len() <= COMPACT_ABOVE + COMPACT_ABOVE / 4 + 1);
     assert_eq!(log.applied(), log.last());
     assert!(log.last_compacted().0 > 1 && log.term_of(log.last_compacted().0).is_some());
@@ -91,10 +91,10 @@ fn compacts_by_entry_count() {
 
 #[test]
 fn compacts_by_size() {
-    let mut engine =
-        Engine::new(1, Engine::initial_log(1, initial_state(1))).expect("the initial log is valid");
-    engine.campaign_if_sole_voter();
-    drain(&mut engine);
+    let mut raft = RaftNode::new(1, RaftNode::initial_log(1, initial_state(1)))
+        .expect("the initial log is valid");
+    raft.campaign_if_sole_voter();
+    drain(&mut raft);
     let node = NodeId::new([1; 20]);
     let mut highest = 0;
     // Alternating slots have the largest encoding.
@@ -109,17 +109,17 @@ fn compacts_by_size() {
             incarnation: 1,
             number,
         };
-        assert!(engine.propose(&Request {
+        assert!(raft.propose(&Request {
             origin: node,
             seq,
             proposal
         }));
-        drain(&mut engine);
-        highest = highest.max(engine.log().bytes());
-        engine.compact();
-        assert!(engine.log().bytes() <= COMPACT_ABOVE_BYTES);
+        drain(&mut raft);
+        highest = highest.max(raft.log().bytes());
+        raft.compact();
+        assert!(raft.log().bytes() <= COMPACT_ABOVE_BYTES);
     }
-    let log = engine.log();
+    let log = raft.log();
     assert!(highest > COMPACT_ABOVE_BYTES && log.last_compacted().0 > 1);
     assert_eq!(log.applied(), log.last());
     assert!(log.term_of(log.last_compacted().0).is_some());

@@ -1,4 +1,11 @@
 //! One node's reactions to what it sees of the other site.
+//!
+//! **States.** The site's role and the stage of a switch are in the Raft log. The coordinator holds only what it has learned from
+//! polls, which a restarted node learns again.
+//!
+//! **Invariant.** It changes the topology only through proposals, which it repeats until the log has them.
+//!
+//! **Calls.** [`Coordinator::step`] follows each poll, and [`Coordinator::tick`] also runs while a poll is pending.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,7 +14,7 @@ use super::foreign::Imports;
 use super::lag::Lag;
 use super::settled::{Marks, SETTLING_MS};
 use super::switch::SwitchProgress;
-use super::{PeerShard, Sample, Sighting, pairing, settings};
+use super::{PeerShard, PollResult, Sample, pairing, settings};
 use crate::failover::Now;
 use crate::history::History;
 use crate::id::{NodeId, ShardId};
@@ -59,7 +66,7 @@ pub struct SiteStatus {
     settled: Option<u64>,
     /// A claim from a foreign source's sample, until the Raft log has it. The link deletes no keys meanwhile.
     pub pending_claim: Option<Claim>,
-    /// See [`Sighting::is_stopping`].
+    /// See [`PollResult::is_stopping`].
     pub is_source_stopping: bool,
     /// How many data nodes of an Almandine peer are unused.
     pub spare_nodes: Option<usize>,
@@ -121,16 +128,16 @@ impl Local<'_> {
 
 impl Coordinator {
     /// Handles the result of a poll that was made in the current site epoch, and returns the entries to propose.
-    pub fn step(&mut self, local: &Local<'_>, poll: Result<&Sighting, &str>) -> Vec<Change> {
+    pub fn step(&mut self, local: &Local<'_>, poll: Result<&PollResult, &str>) -> Vec<Change> {
         let Some(site) = local.topology.site() else {
             return Vec::new();
         };
         self.update_status(local, site, poll);
         let mut changes = Vec::new();
         let mut entries = Vec::new();
-        if let Ok(sighting) = poll {
+        if let Ok(poll_result) = poll {
             changes.extend(
-                sighting
+                poll_result
                     .report
                     .as_ref()
                     .and_then(|report| report.reaction(local.topology)),
@@ -139,21 +146,21 @@ impl Coordinator {
                 entries = lead(
                     local,
                     site,
-                    sighting,
-                    self.trusts_settings(local, site, sighting),
+                    poll_result,
+                    self.trusts_settings(local, site, poll_result),
                 );
             }
             if local.is_acting_primary && site.peer.is_foreign() {
                 // A source that has restarted without its latest keys may have lost its users too.
-                let is_trusted = sighting.sample.as_ref().is_some_and(|sample| {
+                let is_trusted = poll_result.sample.as_ref().is_some_and(|sample| {
                     let settled = self.status.settled.unwrap_or(0).min(local.offset);
                     site.synced_slots().is_empty() || sample.contains(local.history, settled)
                 });
-                let users = sighting.users.as_ref().filter(|_| is_trusted);
+                let users = poll_result.users.as_ref().filter(|_| is_trusted);
                 changes.extend(users.and_then(|lines| {
                     settings::copy_users(local.topology.settings(), site, lines)
                 }));
-                let claim = self.claim(local, site, sighting);
+                let claim = self.claim(local, site, poll_result);
                 let (node, pending) = (local.myself, &mut self.status.pending_claim);
                 let claim = pending.clone().or(claim);
                 *pending = claim.clone().filter(|claim| !claim.slots.is_empty());
@@ -169,14 +176,22 @@ impl Coordinator {
     }
 
     /// Older settings come from a source that has returned with older files. They wait until the links would have refused it.
-    fn trusts_settings(&mut self, local: &Local<'_>, site: &Site, sighting: &Sighting) -> bool {
-        let offered = sighting.report.as_ref().and_then(|it| it.settings.as_ref());
+    fn trusts_settings(
+        &mut self,
+        local: &Local<'_>,
+        site: &Site,
+        poll_result: &PollResult,
+    ) -> bool {
+        let offered = poll_result
+            .report
+            .as_ref()
+            .and_then(|it| it.settings.as_ref());
         let is_older = offered.is_some_and(|it| Some(it.revision) < site.copied_revision);
         // A source that is still loading accepts no link.
         let is_paired = local.shard().is_some_and(|it| site.pairs.contains_key(&it));
         let since_ms = self
             .reverted_ms
-            .filter(|_| sighting.sample.is_some() || !is_paired);
+            .filter(|_| poll_result.sample.is_some() || !is_paired);
         self.reverted_ms = is_older.then(|| since_ms.unwrap_or(local.now.ms));
         site.pairs
             .values()
@@ -208,7 +223,7 @@ impl Coordinator {
         entries
     }
 
-    fn update_status(&mut self, local: &Local<'_>, site: &Site, poll: Result<&Sighting, &str>) {
+    fn update_status(&mut self, local: &Local<'_>, site: &Site, poll: Result<&PollResult, &str>) {
         let pair = local.shard().and_then(|shard| site.pairs.get(&shard));
         let subject = (site.epoch, pair.map(|pair| pair.peer));
         let status = &mut self.status;
@@ -224,34 +239,37 @@ impl Coordinator {
             !local.is_acting_primary || local.shard().is_none_or(|it| site.has_recorded(it, claim))
         });
         status.error = poll.err().map(str::to_owned);
-        status.is_source_stopping = poll.is_ok_and(|sighting| sighting.is_stopping);
+        status.is_source_stopping = poll.is_ok_and(|poll_result| poll_result.is_stopping);
         if let Some(pair) = pair.filter(|_| site.is_standby()) {
             status.settled = settle(&mut self.marks, local, pair.state, poll.ok());
         }
-        if let Ok(sighting) = poll {
-            status.contact_ms = Some(sighting.at_ms);
-            status.spare_nodes = sighting.report.as_ref().map(|report| report.spare_nodes());
-            if let Some(shards) = sighting
+        if let Ok(poll_result) = poll {
+            status.contact_ms = Some(poll_result.at_ms);
+            status.spare_nodes = poll_result
+                .report
+                .as_ref()
+                .map(|report| report.spare_nodes());
+            if let Some(shards) = poll_result
                 .shards
                 .as_ref()
                 .filter(|shards| **shards != *status.shards)
             {
                 status.shards = Arc::new(shards.clone());
             }
-            if let Some(sample) = &sighting.sample {
+            if let Some(sample) = &poll_result.sample {
                 if let Some((at_ms, earlier)) = status.sample.as_deref() {
                     if !sample.slots.without(&earlier.slots).is_empty() {
-                        status.gained_ms = Some(sighting.at_ms);
+                        status.gained_ms = Some(poll_result.at_ms);
                     }
-                    if sighting.at_ms > at_ms + GAP_MS && sample.imports != earlier.imports {
+                    if poll_result.at_ms > at_ms + GAP_MS && sample.imports != earlier.imports {
                         self.candidate = None;
                     }
                 }
-                status.sample = Some(Arc::new((sighting.at_ms, sample.clone())));
+                status.sample = Some(Arc::new((poll_result.at_ms, sample.clone())));
                 if site.is_standby() {
-                    self.lag.record(sighting.at_ms, sample.clone());
+                    self.lag.record(poll_result.at_ms, sample.clone());
                 } else {
-                    let lag_ms = sighting
+                    let lag_ms = poll_result
                         .report
                         .as_ref()
                         .and_then(|report| report.position.as_ref()?.lag_ms);
@@ -270,8 +288,8 @@ impl Coordinator {
     }
 
     /// A foreign stream has no markers, so the shard claims the slots of a sample once it has reached that sample.
-    fn claim(&mut self, local: &Local<'_>, site: &Site, sighting: &Sighting) -> Option<Claim> {
-        let sample = sighting.sample.as_ref()?;
+    fn claim(&mut self, local: &Local<'_>, site: &Site, poll_result: &PollResult) -> Option<Claim> {
+        let sample = poll_result.sample.as_ref()?;
         let is_synced = site.pairs.get(&local.shard()?)?.state == MirrorState::Synced;
         if !is_synced
             && local.offset > sample.offset
@@ -296,7 +314,7 @@ impl Coordinator {
         self.candidate.get_or_insert_with(|| {
             let mut missing = sample.clone();
             missing.slots.subtract(&complete);
-            (sighting.claim_version, missing)
+            (poll_result.claim_version, missing)
         });
         // A source that has lost writes is within this stream too, although the link does not follow it.
         let is_followed = sample.history.id() == local.history.id();
@@ -313,12 +331,12 @@ fn settle(
     marks: &mut Marks,
     local: &Local<'_>,
     state: MirrorState,
-    sighting: Option<&Sighting>,
+    poll_result: Option<&PollResult>,
 ) -> Option<u64> {
     // The first sync may already be older than the copy's end, so the samples before it count too.
     let is_syncing = state == MirrorState::Syncing;
     let settled = (!is_syncing).then(|| marks.settled(local.now.ms, local.history, local.offset));
-    if let Some((at_ms, sample)) = sighting.and_then(|it| Some((it.at_ms, it.sample.as_ref()?)))
+    if let Some((at_ms, sample)) = poll_result.and_then(|it| Some((it.at_ms, it.sample.as_ref()?)))
         && (is_syncing || sample.history.id() == local.history.id())
     {
         marks.record(at_ms, sample.history.id(), sample.offset);
@@ -327,8 +345,13 @@ fn settle(
 }
 
 /// Returns what the Raft leader proposes.
-fn lead(local: &Local<'_>, site: &Site, sighting: &Sighting, copies_settings: bool) -> Vec<Change> {
-    if let Some(peer) = sighting.kind.clone().filter(|_| site.epoch == 0) {
+fn lead(
+    local: &Local<'_>,
+    site: &Site,
+    poll_result: &PollResult,
+    copies_settings: bool,
+) -> Vec<Change> {
+    if let Some(peer) = poll_result.kind.clone().filter(|_| !site.is_paired()) {
         return vec![local.entry(SiteChange::Adopt {
             epoch: 1,
             paired_ms: site.paired_ms,
@@ -338,11 +361,11 @@ fn lead(local: &Local<'_>, site: &Site, sighting: &Sighting, copies_settings: bo
             pairs: [].into(),
         })];
     }
-    let Some(shards) = &sighting.shards else {
+    let Some(shards) = &poll_result.shards else {
         return Vec::new();
     };
     let mut changes = Vec::from_iter(pairing::locate(site, shards));
-    let unknown = sighting
+    let unknown = poll_result
         .sentinels
         .iter()
         .filter(|sentinel| !site.seeds.contains(sentinel));
@@ -354,7 +377,7 @@ fn lead(local: &Local<'_>, site: &Site, sighting: &Sighting, copies_settings: bo
             .cloned(),
     );
     changes.extend((seeds != site.seeds).then_some(SiteChange::SetSeeds(seeds)));
-    let report = sighting.report.as_deref();
+    let report = poll_result.report.as_deref();
     let peer = report.and_then(|report| report.site.as_ref());
     let mut entries = Vec::new();
     let databases = local.topology.databases();

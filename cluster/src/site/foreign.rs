@@ -1,6 +1,6 @@
 //! Interprets the replies of a Redis or Valkey source.
 
-use super::{Mismatch, PeerShard, Sighting};
+use super::{Mismatch, PeerShard, PollResult};
 use crate::history::{History, Id};
 use crate::id::{NodeId, ShardId};
 use crate::nodes_conf::{NodeEntry, NodesConf};
@@ -126,7 +126,7 @@ pub fn read_cluster(
     site: &Site,
     conf: &NodesConf,
     host: &str,
-    sighting: &mut Sighting,
+    poll_result: &mut PollResult,
 ) -> Result<(), Mismatch> {
     let known = &site.peer_shards;
     if !known.is_empty()
@@ -190,7 +190,7 @@ pub fn read_cluster(
         .nodes
         .iter()
         .filter(|&(id, entry)| !is_primary(&entry.primary.unwrap_or(*id)));
-    sighting.idle_nodes = idle.map(peer_node).collect();
-    sighting.shards = Some(shards);
+    poll_result.idle_nodes = idle.map(peer_node).collect();
+    poll_result.shards = Some(shards);
     Ok(())
 }

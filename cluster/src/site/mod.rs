@@ -1,8 +1,8 @@
 //! The decisions that keep two sites in step. [`crate::topology::Site`] is the state that they change.
 //!
-//! Every node polls the other site, and passes each [`Sighting`] to its [`Coordinator`]. The Raft leader then proposes what
+//! Every node polls the other site, and passes each [`PollResult`] to its [`Coordinator`]. The Raft leader then proposes what
 //! concerns the whole site, and each primary what concerns its shard. All proposals follow from the log and the latest
-//! sighting, so any node can die at any step.
+//! poll result, so any node can die at any step.
 
 mod coordinator;
 pub mod foreign;
@@ -32,7 +32,7 @@ pub const REUSED_ID: &str = "the source has resumed an older state under the sam
 
 /// What one poll has shown of the other site.
 #[derive(Debug, Clone, Default)]
-pub struct Sighting {
+pub struct PollResult {
     /// When the poll started, on the monotonic clock.
     pub at_ms: u64,
     /// [`Site::next_claim_version`](crate::topology::Site::next_claim_version) at that time.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{PeerShard, Sample, Sighting};
+use super::{PeerShard, PollResult, Sample};
 use crate::history::History;
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::slot::SlotSet;
@@ -51,6 +51,13 @@ pub struct Summary {
     pub(super) pairs: BTreeMap<ShardId, ShardId>,
     pub(super) switch: Switch,
     pub copied_revision: Option<u64>,
+}
+
+impl Summary {
+    /// See [`Site::is_paired`].
+    pub fn is_paired(&self) -> bool {
+        self.epoch > 0
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -210,19 +217,19 @@ impl Report {
         if uses_databases && topology.site().is_none() && self.databases.is_none() {
             return Err(Mismatch::Databases);
         }
-        let own = topology.site().filter(|site| site.epoch > 0);
+        let own = topology.site().filter(|site| site.is_paired());
         if own.is_some_and(|site| site.peer != PeerKind::Almandine(self.cluster)) {
             return Err(Mismatch::Stranger);
         }
         let theirs = self.site.as_ref().ok_or(Mismatch::Detached)?;
-        if theirs.epoch > 0 && own.is_some_and(|site| site.paired_ms != theirs.paired_ms) {
+        if theirs.is_paired() && own.is_some_and(|site| site.paired_ms != theirs.paired_ms) {
             return Err(Mismatch::Stranger);
         }
         let is_known = theirs.peer == PeerKind::Almandine(topology.cluster);
-        let matches = match (topology.site(), theirs.epoch) {
-            (_, 0) => topology.standby().is_none(),
-            (None, _) => return Err(Mismatch::Detached),
-            (Some(site), _) => is_known && (site.epoch > 0 || theirs.role == SiteRole::Active),
+        let matches = match topology.site() {
+            _ if !theirs.is_paired() => topology.standby().is_none(),
+            None => return Err(Mismatch::Detached),
+            Some(site) => is_known && (site.is_paired() || theirs.role == SiteRole::Active),
         };
         matches.then_some(()).ok_or(Mismatch::Taken)
     }
@@ -274,8 +281,13 @@ impl Report {
         }
     }
 
-    /// Fills in a sighting for a node whose counterpart is the shard `counterpart`.
-    pub fn into_sighting(self, site: &Site, counterpart: Option<ShardId>, sighting: &mut Sighting) {
+    /// Fills in a poll result for a node whose counterpart is the shard `counterpart`.
+    pub fn into_sighting(
+        self,
+        site: &Site,
+        counterpart: Option<ShardId>,
+        poll_result: &mut PollResult,
+    ) {
         let node = |&id: &NodeId| PeerNode {
             id,
             address: self.nodes[&id].address(),
@@ -286,7 +298,7 @@ impl Report {
             slots: slots.clone(),
             nodes: nodes.iter().map(node).collect(),
         });
-        sighting.shards = self.is_current.then(|| shards.collect());
+        poll_result.shards = self.is_current.then(|| shards.collect());
         let is_same_epoch = self
             .site
             .as_ref()
@@ -295,7 +307,7 @@ impl Report {
             .position
             .as_ref()
             .filter(|position| is_same_epoch && Some(position.shard) == counterpart);
-        sighting.sample = position.and_then(|position| {
+        poll_result.sample = position.and_then(|position| {
             let (history, offset) = History::parse(&position.history).ok()?;
             Some(Sample {
                 history,
@@ -304,7 +316,7 @@ impl Report {
                 imports: None,
             })
         });
-        sighting.report = Some(Box::new(self));
+        poll_result.report = Some(Box::new(self));
     }
 }
 

@@ -1,7 +1,7 @@
 //! Decides when a shard confirms a stage of a switch, and when the switch is aborted.
 
 use super::foreign::Fence;
-use super::{Local, Sample, Sighting};
+use super::{Local, PollResult, Sample};
 use crate::topology::{Site, SiteChange, SwitchStage, has_moving_slots};
 
 /// Slot migrations must finish within this time.
@@ -62,12 +62,12 @@ impl SwitchProgress {
         })
     }
 
-    /// `sighting` is an error if the poll has failed.
+    /// `poll_result` is an error if the poll has failed.
     pub(super) fn step(
         &mut self,
         local: &Local<'_>,
         site: &Site,
-        sighting: Result<&Sighting, &str>,
+        poll_result: Result<&PollResult, &str>,
     ) -> Option<SiteChange> {
         self.obstacle = None;
         self.deadline_ms(site, local.now.ms)?;
@@ -78,7 +78,7 @@ impl SwitchProgress {
         if !runs_here(site) || !local.is_acting_primary || site.switch.confirmed.contains(&shard) {
             return None;
         }
-        match sighting.and_then(|sighting| self.check(local, site, sighting)) {
+        match poll_result.and_then(|poll_result| self.check(local, site, poll_result)) {
             Ok(()) => Some(SiteChange::ConfirmSwitch {
                 node: local.myself,
                 number,
@@ -99,9 +99,9 @@ impl SwitchProgress {
         &mut self,
         local: &Local<'_>,
         site: &Site,
-        sighting: &'a Sighting,
+        poll_result: &'a PollResult,
     ) -> Result<(), &'a str> {
-        let sample = sighting
+        let sample = poll_result
             .sample
             .as_ref()
             .ok_or("the shard has no primary at the other site")?;
@@ -112,9 +112,9 @@ impl SwitchProgress {
         self.target
             .take_if(|(at_ms, _)| !is_draining && local.now.ms > *at_ms + CATCH_UP_MS);
         let has_caught_up = if site.peer.is_foreign() {
-            let fence = sighting.fence.as_ref().map(Result::as_ref).transpose();
+            let fence = poll_result.fence.as_ref().map(Result::as_ref).transpose();
             let nodes = local.shard().map(|shard| site.counterpart(shard));
-            let mut shards = sighting.shards.iter().flatten();
+            let mut shards = poll_result.shards.iter().flatten();
             if fence.map_err(String::as_str)?.copied() != Fence::needed(site)
                 || !shards.any(|shard| Some(&shard.nodes[..]) == nodes)
             {
@@ -130,7 +130,7 @@ impl SwitchProgress {
                 .get_or_insert_with(|| (local.now.ms, sample.clone()));
             target.is_within(local.history, local.stored_offset)
         } else {
-            let standby = sighting
+            let standby = poll_result
                 .report
                 .as_ref()
                 .and_then(|report| report.site.as_ref());

@@ -265,9 +265,9 @@ fn a_redis_shard_keeps_its_identity_through_a_failover() {
         let Ok(ParsedFile::Foreign(conf)) = nodes_conf::read(&text) else {
             panic!("{text}")
         };
-        let mut sighting = Sighting::default();
-        foreign::read_cluster(&site, &conf, "host", &mut sighting)?;
-        let found = sighting.shards.unwrap().remove(0);
+        let mut poll_result = PollResult::default();
+        foreign::read_cluster(&site, &conf, "host", &mut poll_result)?;
+        let found = poll_result.shards.unwrap().remove(0);
         site.peer_shards = BTreeMap::from([(found.id, found.nodes)]);
         Ok(found.id)
     };
@@ -291,7 +291,7 @@ fn damaged_reports_and_markers_never_break_the_topology() {
         let mut topology = standby.clone();
         if let Some(report) = Report::decode(&bytes, "host", false) {
             receive(&mut topology, &report);
-            report.into_sighting(standby.site().unwrap(), None, &mut Sighting::default());
+            report.into_sighting(standby.site().unwrap(), None, &mut PollResult::default());
             accepted += 1;
         } else if let Some(Marker { claim, .. }) = Marker::decode(&bytes) {
             assert_eq!(

@@ -75,6 +75,7 @@ pub(crate) struct Client<'a> {
     pub(crate) resume: Option<Resume>,
 }
 
+/// The traffic of one session with one shard. At most one batch is in flight.
 #[derive(Debug)]
 pub(crate) struct Lane {
     pub(crate) shard: ShardId,

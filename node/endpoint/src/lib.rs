@@ -52,7 +52,7 @@ pub trait Routes {
     /// Whether the shard is known to have no primary within reach. One that is being dialled is not down.
     fn is_down(&self, shard: ShardId) -> bool;
 
-    /// Counts the primaries that were replaced without a handover.
+    /// Counts the primaries that were replaced without a switchover.
     fn lost_primaries(&self) -> u64;
 
     /// Attaches the session to a shard that is ready.

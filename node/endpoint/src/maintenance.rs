@@ -8,6 +8,7 @@ pub(crate) struct Maintenance {
     wish: Wish,
 }
 
+/// What the client wants to receive before this node stops.
 #[derive(Debug, Clone, Copy, Default)]
 enum Wish {
     #[default]

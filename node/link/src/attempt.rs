@@ -1,4 +1,11 @@
 //! Leads from the comparison of two histories to a partial or full resync, or to a refusal.
+//!
+//! **States.** An attempt first preserves the writes that the source lacks, then prepares healing or a rewind, and sends PSYNC.
+//! If the source has reported no divergence, preserving follows its reply instead.
+//!
+//! **Invariant.** Neither a rewind nor a full resync starts without a [`Preserved`] for the end of this node's stream.
+//!
+//! **Calls.** The first call of [`Attempt::step`] passes [`Event::Compared`]. Each later one passes the result of the last effect.
 
 use almandine_cluster::dataset::{Divergence, Source};
 use almandine_cluster::history::{History, Id};

@@ -3,6 +3,13 @@
 //! A migrated key is created in one stream and deleted in another. If the deletion came first and the source were then
 //! lost, the key would be gone. A shard therefore holds its stream until another shard has claimed the slots that it is
 //! about to delete. Almandine announces those with a marker; a foreign source is sampled before each deletion.
+//!
+//! **States.** The link is open, or in a hold that is a stack of `Stage`s. [`Progress`] tells the caller which.
+//!
+//! **Invariant.** No request is admitted during a hold.
+//!
+//! **Calls.** The `on_*` methods and [`Mirror::admit`] may start a hold. The caller then repeats [`Mirror::step`], and carries
+//! out its effects, until the link is open again or must end.
 
 use almandine_catalog::Args;
 use almandine_cluster::id::{NodeId, ShardId};
@@ -75,7 +82,7 @@ pub enum Progress {
 
 /// One part of a hold. Most concern [`Mirror::subject`].
 enum Stage {
-    Handover,
+    Switchover,
     /// Waits until the Raft log has this claim.
     Recorded(Claim),
     Claim,
@@ -130,6 +137,7 @@ pub struct Mirror {
 }
 
 /// Whether a switch from Redis or Valkey waits for the replicas of this site. Their streams do not ask for acknowledgements.
+/// A primary then acknowledges to the source more often too. That is harmless, because the offset follows the usual rules.
 pub fn awaits_acks(topology: &Topology) -> bool {
     let site = topology.standby();
     site.is_some_and(|site| site.peer.is_foreign() && site.switch.is_running())
@@ -187,8 +195,8 @@ impl Mirror {
     }
 
     /// Starts a hold that lasts while a replica takes over.
-    pub fn on_handover(&mut self) {
-        self.stages = vec![Stage::Handover];
+    pub fn on_switchover(&mut self) {
+        self.stages = vec![Stage::Switchover];
     }
 
     /// Returns how many of the requests may be applied. Each comes with the position of its end. If the first one may
@@ -310,7 +318,7 @@ impl Mirror {
         let since_ms = *self.since_ms.get_or_insert(now.now_ms);
         let at_risk = self.subject.slots_at_risk(now.topology, self.shard);
         match stage {
-            Stage::Handover if now.is_handing_over => {
+            Stage::Switchover if now.is_handing_over => {
                 return Progress::Held("a replica is taking over");
             }
             Stage::Recorded(claim) if !site.has_recorded(self.shard, claim) => {

@@ -1,4 +1,10 @@
 //! The steps of a full resync, which can outlive the link.
+//!
+//! **States.** Each [`Step`] is one. The transfer comes first, and the [`LocalStep`]s follow it.
+//!
+//! **Invariant.** After a failure only the steps that clean up follow, so persistence does not stay suspended.
+//!
+//! **Calls.** [`Step::first`] chooses the first step, and [`Replacement::after`] each further one until it returns `None`.
 
 use almandine_catalog::params::DisklessLoad;
 use almandine_cluster::dataset::Source;

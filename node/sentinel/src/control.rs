@@ -2,7 +2,7 @@
 //! Sentinel settings are accepted and ignored, and commands whose success would be misleading are rejected.
 
 use almandine_catalog::CommandError;
-use almandine_cluster::failover::HandoverState;
+use almandine_cluster::failover::SwitchoverState;
 use almandine_engine::commands::{CommandResult, NodeCall};
 use almandine_engine::node::effects::{Effect, SwitchoverRequest};
 use almandine_storage::primitives::glob;
@@ -19,7 +19,7 @@ pub(super) fn failover(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> Co
     context.expect_name(call.args, 2)?;
     let cluster = context.data_node.cluster.as_ref();
     let is_in_progress = cluster.is_some_and(|cluster| {
-        cluster.has_switchover() || cluster.detector.get().switchover_state != HandoverState::Idle
+        cluster.has_switchover() || cluster.detector.get().switchover_state != SwitchoverState::Idle
     });
     if context.records.group_view.is_failing_over() || is_in_progress {
         return Err(CommandError::new("INPROG Failover already in progress"));

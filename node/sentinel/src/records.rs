@@ -1,7 +1,7 @@
 //! The records returned by SENTINEL MASTER, REPLICAS and SENTINELS. Field order matters, because some clients read by
 //! position. All values are bulk strings, including numbers.
 
-use almandine_cluster::failover::HANDOVER_TIMEOUT_MS;
+use almandine_cluster::failover::SWITCHOVER_TIMEOUT_MS;
 use almandine_cluster::view::Verdict;
 use almandine_protocol::Reply;
 
@@ -69,7 +69,7 @@ impl RecordBuilder<'_> {
         record.add("num-slaves", group_view.replicas.len());
         record.add("num-other-sentinels", group_view.sentinels.len());
         record.add("quorum", group_view.quorum());
-        record.add("failover-timeout", HANDOVER_TIMEOUT_MS);
+        record.add("failover-timeout", SWITCHOVER_TIMEOUT_MS);
         // All replicas switch to a new primary at once.
         record.add("parallel-syncs", group_view.replicas.len().max(1));
         record

@@ -194,11 +194,11 @@ fn disturb(world: &mut World, rng: &mut Rng, plan: &Plan<'_>) -> Result<(), Stri
         14 => world.degrade(rng.below(500) as u64),
         15 | 16 => {
             let client = world.next_client();
-            world.notify_failover(host, Event::RequestHandover { client });
+            world.notify_failover(host, Event::RequestSwitchover { client });
         }
         17 => {
             let client = world.next_client();
-            world.notify_failover(host, Event::RequestHandoverOrForce { client });
+            world.notify_failover(host, Event::RequestSwitchoverOrForce { client });
         }
         18 => world.notify_failover(primary, Event::PrepareShutdown { timeout_ms: 3_000 }),
         19 => {

@@ -89,7 +89,7 @@ impl World {
     }
 
     /// Checks that the target of a planned failover has all of the primary's writes.
-    pub(super) fn check_handover(&self, host: usize, change: &Change) -> Result<(), String> {
+    pub(super) fn check_switchover(&self, host: usize, change: &Change) -> Result<(), String> {
         let Change::Promote {
             shard,
             expected_epoch,

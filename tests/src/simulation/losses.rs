@@ -265,7 +265,7 @@ fn change_roles(world: &mut World, rng: &mut Rng) -> Result<(), String> {
         return world.run_for(1_300);
     }
     let client = world.next_client();
-    world.notify_failover(replica, Event::RequestHandover { client });
+    world.notify_failover(replica, Event::RequestSwitchover { client });
     world.run_for(500)
 }
 

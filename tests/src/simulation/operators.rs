@@ -138,7 +138,7 @@ impl Operator {
             6 | 7 => world.lose_tail(target, pause),
             8 => {
                 let client = world.next_client();
-                world.notify_failover(host, Event::RequestHandover { client });
+                world.notify_failover(host, Event::RequestSwitchover { client });
             }
             9 | 10 if is_expendable => self.install_empty(world, target)?,
             11 | 12 if is_group_settled && !has_spare => self.install_empty(world, SPARE)?,

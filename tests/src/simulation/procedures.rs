@@ -2,7 +2,7 @@
 
 use almandine_cluster::driver::Input;
 use almandine_cluster::slot::{Slot, SlotSet};
-use almandine_cluster::switchover::SwitchoverRequest;
+use almandine_cluster::switchover_offer::SwitchoverRequest;
 use almandine_cluster::topology::{Kind, Layout};
 use almandine_storage::Rng;
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use almandine_cluster::driver::{DataRole, DetectorDriver, DetectorInput, Driver, NodeView};
 use almandine_cluster::duplicates::Duplicates;
 use almandine_cluster::failover::{
-    Authority, HandoverState, HealthSample, Impairment, LogView, Now, Reason,
+    Authority, HealthSample, Impairment, LogView, Now, Reason, SwitchoverState,
 };
 use almandine_cluster::history::Id;
 use almandine_cluster::id::{NodeId, ShardId};
@@ -180,7 +180,7 @@ impl NodeRuntime {
     /// Returns whether the node has proposed its own promotion as part of a planned failover.
     pub(super) fn is_planned_promotion_pending(&self) -> bool {
         let failover = self.detector.failover();
-        failover.is_some_and(|it| it.handover_state() == HandoverState::InProgress)
+        failover.is_some_and(|it| it.switchover_state() == SwitchoverState::InProgress)
     }
 
     /// Returns the primary to replicate from, or `None` until the node has caught up with the Raft log.

@@ -9,8 +9,8 @@ use std::thread;
 use almandine_tests::process::{Directory, Output, TestNode, Tool};
 use serde_json::{Value, json};
 
-use crate::fixture::{path, port};
 use crate::backups::mock_bucket::{MockBucket, Request};
+use crate::fixture::{path, port};
 
 const EXCHANGED: (u16, &str) = (200, r#"{"access_token": "federated", "expires_in": 3600}"#);
 

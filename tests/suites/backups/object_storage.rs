@@ -7,8 +7,8 @@ use almandine_tests::process::{
     BackgroundProcess, Directory, Output, Proxy, TestNode, Tool, wait_until,
 };
 
-use crate::fixture::{TIMEOUT, call, digest, path, port, start_node, wait_for_text};
 use crate::backups::mock_bucket::MockBucket;
+use crate::fixture::{TIMEOUT, call, digest, path, port, start_node, wait_for_text};
 
 const SECRET: &str = "secret-of-a-test";
 

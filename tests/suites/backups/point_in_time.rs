@@ -11,7 +11,10 @@ use almandine_tests::process::{
 use almandine_tests::resp::Value;
 use almandine_tests::scaling::Writers;
 
-use crate::fixture::{TIMEOUT, assert_refused, call, copy_files, digest, path, plan, port, run, start_node, wait_for_text, with_role};
+use crate::fixture::{
+    TIMEOUT, assert_refused, call, copy_files, digest, path, plan, port, run, start_node,
+    wait_for_text, with_role,
+};
 
 pub(crate) struct Recorder<'a> {
     process: BackgroundProcess,

@@ -7,7 +7,10 @@ use almandine_tests::process::{Directory, Output, TestNode, Tool, wait_until};
 use almandine_tests::resp::{Value, info_field};
 use serde_json::Value as Json;
 
-use crate::fixture::{TIMEOUT, assert_refused, call, join, path, plan, port, run, start_group, start_node, wait_for_text, wait_until_healthy, with_role};
+use crate::fixture::{
+    TIMEOUT, assert_refused, call, join, path, plan, port, run, start_group, start_node,
+    wait_for_text, wait_until_healthy, with_role,
+};
 
 const DAY: i64 = 24 * 3600;
 

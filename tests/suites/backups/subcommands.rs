@@ -12,7 +12,10 @@ use almandine_tests::process::{Directory, TestNode, Tool, wait_until};
 use almandine_tests::resp::{Value, info_field};
 use almandine_tests::scaling::{Router, Stage};
 
-use crate::fixture::{TIMEOUT, assert_refused, call, copy_files, digest, path, plan, port, run, start_group, start_node, total_keys, with_role};
+use crate::fixture::{
+    TIMEOUT, assert_refused, call, copy_files, digest, path, plan, port, run, start_group,
+    start_node, total_keys, with_role,
+};
 
 const GOLDEN: &str = "../tests/data/golden/backup-1";
 

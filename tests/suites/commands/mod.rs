@@ -1,6 +1,6 @@
 //! The commands, compared with Redis and Valkey. `tests/transcripts` has their exact replies.
 
 mod differential;
-mod table;
 mod migrate;
 mod renamed;
+mod table;

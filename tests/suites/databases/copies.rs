@@ -3,8 +3,8 @@
 use almandine_tests::process::Directory;
 
 use super::{check_filled, endpoint, fill, operate, row, start, with_databases};
-use crate::fixture::{assert_refused, path};
 use crate::backups::point_in_time::Recorder;
+use crate::fixture::{assert_refused, path};
 use crate::standby::fixture::{Site, plan};
 
 fn kinds(site: &Site) -> Vec<String> {

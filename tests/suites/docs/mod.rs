@@ -1,4 +1,4 @@
 //! The manual.
 
-mod tables_and_links;
 mod examples;
+mod tables_and_links;

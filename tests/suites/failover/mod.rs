@@ -1,5 +1,5 @@
 //! What clients see during failovers.
 
-mod under_load;
-mod linearizability;
 mod consistency;
+mod linearizability;
+mod under_load;

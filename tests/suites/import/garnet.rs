@@ -7,7 +7,9 @@ use std::sync::{Arc, Mutex};
 use almandine_tests::process::{ServerProcess, TestNode};
 use almandine_tests::resp::{Client, Value};
 
-use crate::import::servers::{assert_output, assert_same, call, imitate, import, repeat, short_array};
+use crate::import::servers::{
+    assert_output, assert_same, call, imitate, import, repeat, short_array,
+};
 
 fn garnet(
     source: &ServerProcess,

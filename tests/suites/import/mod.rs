@@ -1,5 +1,5 @@
 //! `almandine import`.
 
-pub(crate) mod servers;
 mod garnet;
 mod search;
+pub(crate) mod servers;

@@ -1,5 +1,5 @@
 //! Packages, containers and the Helm chart.
 
 mod containers;
-mod packages;
 mod kubernetes;
+mod packages;

@@ -384,7 +384,8 @@ fn reports_a_limit_that_changes_at_run_time() {
 #[ignore = "needs root"]
 fn warns_unless_maxmemory_is_below_the_limit_of_its_container() {
     for (maxmemory, warns) in [("0", true), ("600mb", true), ("300mb", false)] {
-        let node = crate::clients::open_files::start("container", CONTAINER, &["--maxmemory", maxmemory]);
+        let node =
+            crate::clients::open_files::start("container", CONTAINER, &["--maxmemory", maxmemory]);
         let log = node.unwrap_or_else(|error| panic!("{error}")).log();
         assert_eq!(
             log.contains("at its container's memory limit"),

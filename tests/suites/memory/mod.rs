@@ -1,13 +1,13 @@
 //! Memory stays within its limit: through compaction, with a tier, with indexes, and while replies are built.
 
+mod cold_values;
 mod compaction;
 mod indexes;
+mod maxmemory;
+mod pressure;
 mod queues;
 mod replies;
 mod tier;
-mod maxmemory;
-mod pressure;
-mod cold_values;
 
 use almandine_tests::process::{ServerProcess, TestNode, wait_for};
 use almandine_tests::resp::{Value, info_field};

@@ -6,7 +6,9 @@ use almandine_probe::free_port;
 use almandine_tests::authority::CertificateAuthority;
 use almandine_tests::process::{Directory, Output, Tool};
 
-use crate::fixture::{assert_refused, call, path, port, run, start_cluster, start_group, start_node};
+use crate::fixture::{
+    assert_refused, call, path, port, run, start_cluster, start_group, start_node,
+};
 
 fn run_with(variables: &str, line: &str) -> Output {
     let mut words = line.split(' ');

@@ -10,7 +10,10 @@ use almandine_tests::cluster::{Cluster, ClusterMode};
 use almandine_tests::process::{Directory, LinkFault, TestNode, wait_until};
 use almandine_tests::resp::{Client, Value, info_field};
 
-use crate::fixture::{TIMEOUT, assert_refused, exit_code, join, plan, port, run, start_cluster, start_group, wait_for_status, wait_until_healthy, with_role};
+use crate::fixture::{
+    TIMEOUT, assert_refused, exit_code, join, plan, port, run, start_cluster, start_group,
+    wait_for_status, wait_until_healthy, with_role,
+};
 
 fn text(reply: Result<Value, impl std::fmt::Debug>) -> String {
     reply.expect("a reply").text().unwrap_or_default()
@@ -372,7 +375,7 @@ fn a_failover_prefers_the_fit_replica_and_takes_an_unfit_one_only_by_force() {
         plan.contains(&format!("promote {}", group.host_port(fit))),
         "{plan}"
     );
-    // A planned handover waits for the replica, so offsets do not decide.
+    // A planned switchover waits for the replica, so offsets do not decide.
     group.signal(primary, libc::SIGTERM);
     group.wait_for_exit(primary);
     assert!(

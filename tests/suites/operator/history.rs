@@ -3,7 +3,9 @@
 use almandine_tests::cluster::Cluster;
 use almandine_tests::process::{TestNode, wait_for, wait_until};
 
-use crate::fixture::{TIMEOUT, assert_refused, port, run, start_group, wait_until_healthy, with_role};
+use crate::fixture::{
+    TIMEOUT, assert_refused, port, run, start_group, wait_until_healthy, with_role,
+};
 
 #[track_caller]
 fn wait_for_history(group: &Cluster, texts: &[&str]) -> String {

@@ -2,7 +2,10 @@
 
 use almandine_tests::resp::Value;
 
-use crate::fixture::{assert_refused, join, run, start_cluster, start_group, wait_for_status, wait_until_healthy, with_role};
+use crate::fixture::{
+    assert_refused, join, run, start_cluster, start_group, wait_for_status, wait_until_healthy,
+    with_role,
+};
 
 #[test]
 fn last_replica_of_a_group_takes_over_only_after_confirmation() {

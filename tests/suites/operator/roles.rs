@@ -3,7 +3,10 @@
 use almandine_tests::process::TestNode;
 use almandine_tests::resp::Value;
 
-use crate::fixture::{assert_refused, join, run, start_cluster, start_group, wait_for_status, wait_until_healthy, with_role};
+use crate::fixture::{
+    assert_refused, join, run, start_cluster, start_group, wait_for_status, wait_until_healthy,
+    with_role,
+};
 
 #[test]
 fn standalone_failover_repoints_all_replicas() {

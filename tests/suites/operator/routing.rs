@@ -4,7 +4,10 @@ use almandine_probe::free_port;
 use almandine_tests::cluster::Cluster;
 use almandine_tests::process::{Output, Tool};
 
-use crate::fixture::{assert_refused, call, exit_code, join, port, start_cluster, start_group, start_node, wait_until_healthy, with_role};
+use crate::fixture::{
+    assert_refused, call, exit_code, join, port, start_cluster, start_group, start_node,
+    wait_until_healthy, with_role,
+};
 
 fn cli(nodes: &[u16], line: &str, input: &str) -> Output {
     let nodes = Vec::from_iter(nodes.iter().map(u16::to_string)).join(",");

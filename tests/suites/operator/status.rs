@@ -4,7 +4,9 @@ use almandine_tests::authority::CertificateAuthority;
 use almandine_tests::cluster::{ClusterMode, Plan};
 use almandine_tests::resp::Value;
 
-use crate::fixture::{assert_refused, exit_code, join, run, start_cluster, start_group, wait_for_status, with_role};
+use crate::fixture::{
+    assert_refused, exit_code, join, run, start_cluster, start_group, wait_for_status, with_role,
+};
 use crate::import::servers::imitate;
 
 #[test]

@@ -3,7 +3,9 @@
 use almandine_tests::process::{Directory, ServerProcess, TestNode, wait_until};
 
 use super::{ask, fill, flat, gauge, to, to_owners};
-use crate::fixture::{TIMEOUT, path, plan, port, run, start_group, start_node, wait_until_healthy, with_role};
+use crate::fixture::{
+    TIMEOUT, path, plan, port, run, start_group, start_node, wait_until_healthy, with_role,
+};
 
 const DEFINITIONS: [(&str, &str); 5] = [
     (

@@ -1,11 +1,11 @@
 //! Search indexes where they meet persistence, replication, the cluster, memory limits and the tools.
 
 mod features;
+mod frameworks;
 mod graph_files;
-#[path = "../../../../storage/search/src/tests/model.rs"]
+#[path = "../../../storage/search/src/tests/model.rs"]
 mod model;
 mod writes;
-mod frameworks;
 
 use std::fs;
 
@@ -16,7 +16,9 @@ use almandine_tests::scaling::Router;
 use almandine_tests::tier::figure;
 
 use self::model::{CREATE, Model};
-use crate::fixture::{TIMEOUT, path, plan, port, run, start_group, start_node, wait_until_healthy, with_role};
+use crate::fixture::{
+    TIMEOUT, path, plan, port, run, start_group, start_node, wait_until_healthy, with_role,
+};
 
 /// Returns the scalars of a reply, separated by spaces.
 fn flat(reply: Value) -> String {

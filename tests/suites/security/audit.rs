@@ -12,8 +12,8 @@ use serde_json::json;
 use super::{AUDIT, AUDIT_FILE, TIMEOUT, assert_absent, has_fields, records, wait_for_record};
 use crate::endpoint::connection::Connection;
 use crate::endpoint::deployment::{Deployment, Fault, durable, free_address};
-use crate::http::{get, localhost};
 use crate::fixture::{path, run};
+use crate::http::{get, localhost};
 
 fn start(args: &[&str]) -> (TestNode, Connection) {
     let node = TestNode::start_with(&[&AUDIT[..], args].concat());

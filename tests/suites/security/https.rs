@@ -9,8 +9,8 @@ use almandine_tests::process::{Browser, Directory, TestNode, Tool, wait_until};
 use super::TIMEOUT;
 use crate::endpoint::connection::Connection;
 use crate::endpoint::deployment::free_address;
-use crate::http::get;
 use crate::fixture::path;
+use crate::http::get;
 
 /// `metrics:scrape` and `default:secret` in Base64.
 const SCRAPER: &str = "bWV0cmljczpzY3JhcGU=";

@@ -11,8 +11,8 @@ use super::issuer::{Discovery, ISSUER, Issuer, Key, now};
 use super::{AUDIT, TIMEOUT, assert_absent, records, wait_for_record};
 use crate::endpoint::connection::Connection;
 use crate::endpoint::deployment::{Deployment, Fault, durable, free_address};
-use crate::http::get;
 use crate::fixture::path;
+use crate::http::get;
 
 pub(super) const APP: &str = "ACL SETUSER app on token ~* &* +@all";
 const WRONGPASS: &str = "-WRONGPASS invalid username-password pair or user is disabled.";

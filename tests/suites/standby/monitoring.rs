@@ -7,9 +7,9 @@ use almandine_tests::cluster::Plan;
 use serde_json::Value;
 
 use super::fixture::{Site, plan};
+use crate::fixture::wait_for_status;
 use crate::http::rules::{SITE_METRICS, used_metrics};
 use crate::http::{get, localhost};
-use crate::fixture::wait_for_status;
 
 /// A site of one node with an HTTP port.
 struct Monitored {

@@ -212,7 +212,7 @@ impl Pair {
 
     /// Checks that the application gets the same replies after the planned step.
     #[track_caller]
-    pub(super) fn assert_unnoticed_handover(&mut self) {
+    pub(super) fn assert_unnoticed_switchover(&mut self) {
         let before = self.application.run(&self.sites[0], 0, &self.authority);
         self.hand_over("");
         let site = self.sites.last().expect("a site");

@@ -114,7 +114,7 @@ fn harmful_values_are_refused(relation: Relation) {
         }
     }
     pair.await_health();
-    pair.assert_unnoticed_handover();
+    pair.assert_unnoticed_switchover();
 }
 
 /// Starts a successor with all harmless values at once.
@@ -129,14 +129,14 @@ fn harmless_values_go_unnoticed(relation: Relation) {
     let for_a_member = Vec::from_iter(settings.extract_if(.., needs_membership));
     let flags = flags(&settings);
     let args = Vec::from_iter(flags.iter().map(String::as_str));
-    Pair::start(relation, storage(relation), &args).assert_unnoticed_handover();
+    Pair::start(relation, storage(relation), &args).assert_unnoticed_switchover();
     if for_a_member.is_empty() {
         return;
     }
     let mut pair = Pair::start(relation, storage(relation), &[]);
     restart(&mut pair, &for_a_member).expect("the successor starts");
     pair.await_health();
-    pair.assert_unnoticed_handover();
+    pair.assert_unnoticed_switchover();
 }
 
 #[test]

@@ -9,8 +9,11 @@ use almandine_tests::sys::{Tmpfs, free_space};
 
 use super::application::LIBRARY;
 use super::pair::{Pair, Storage};
+use crate::fixture::{
+    TIMEOUT, assert_refused, exit_code, join, port, run, start_cluster, wait_for_status,
+    wait_until_healthy, with_role,
+};
 use crate::http::{get, localhost};
-use crate::fixture::{TIMEOUT, assert_refused, exit_code, join, port, run, start_cluster, wait_for_status, wait_until_healthy, with_role};
 use crate::standby::fixture::{Site, plan};
 
 #[track_caller]
@@ -41,7 +44,7 @@ fn other_users_and_functions_are_refused(relation: Relation) {
         order(&mut primary, &["FUNCTION", "LOAD", "REPLACE", LIBRARY]);
         pair.await_health();
     }
-    pair.assert_unnoticed_handover();
+    pair.assert_unnoticed_switchover();
 }
 
 #[test]
@@ -201,7 +204,7 @@ fn a_full_volume_is_refused(relation: Relation) {
     pair.assert_named_and_refused("for its next rewrite or resync; add at least");
     std::fs::remove_file(path.join("filler")).expect("the file exists");
     pair.await_health();
-    pair.assert_unnoticed_handover();
+    pair.assert_unnoticed_switchover();
 }
 
 #[test]

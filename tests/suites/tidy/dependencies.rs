@@ -307,7 +307,7 @@ const DEPENDENCIES: &[Dependency] = &[
         "socket2",
         &[
             "bin/admin/src/client/",
-            "node/src/actors/replication/primary/connection.rs",
+            "node/src/actors/replication/upstream/connection.rs",
             "storage/platform/src/",
             "node/src/actors/connection/io_uring/",
             "node/src/actors/listener/",

@@ -1,4 +1,4 @@
 //! Time series beyond single commands.
 
-mod rules;
 mod label_queries;
+mod rules;

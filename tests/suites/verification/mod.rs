@@ -1,4 +1,4 @@
 //! Comparing replicas with their primaries.
 
-mod verify;
 mod healing;
+mod verify;

@@ -13,7 +13,9 @@ use almandine_tests::seed;
 use almandine_tests::verification::{churn, scale, verify};
 use serde_json::json;
 
-use crate::fixture::{TIMEOUT, exit_code, run, start_group, wait_for_status, wait_until_healthy, with_role};
+use crate::fixture::{
+    TIMEOUT, exit_code, run, start_group, wait_for_status, wait_until_healthy, with_role,
+};
 
 const LOGGED: &str = "differs from its primary";
 

@@ -148,7 +148,7 @@ impl Backup<'_> {
             .filter(|&slot| before.slots.contains(slot) && after.slots.contains(slot))
             .collect();
         ensure!(
-            before.tenure == after.tenure && !slots.is_empty(),
+            before.incarnation == after.incarnation && !slots.is_empty(),
             "the slots of {address} keep changing"
         );
         let file = download.save(self.dir, name, &self.bar)?;

@@ -11,7 +11,7 @@ pub(crate) struct Ownership {
     /// Excludes slots in a key-by-key migration, whose keys are spread over two nodes.
     pub(crate) slots: SlotSet,
     /// Changes when the node restarts, is promoted or gains slots. While it stays the same, `slots` can only shrink.
-    pub(crate) tenure: String,
+    pub(crate) incarnation: String,
 }
 
 impl Ownership {
@@ -44,7 +44,7 @@ impl Ownership {
         };
         Ok(Ownership {
             slots,
-            tenure: format!("{} {epoch}", field("run_id")),
+            incarnation: format!("{} {epoch}", field("run_id")),
         })
     }
 }

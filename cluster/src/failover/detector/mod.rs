@@ -63,7 +63,7 @@ impl HeartbeatIntervals {
 
 /// Why pings are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Round {
+pub(super) enum PingKind {
     Periodic,
     Urgent,
 }
@@ -89,9 +89,9 @@ struct PeerState {
     has_exited: bool,
     report: Option<Report>,
     reported_at: u64,
-    /// The round and time of the last ping that [`Detector::try_ping`] allowed.
+    /// The cycle and time of the last ping that [`Detector::try_ping`] allowed.
     last_ping: Option<(u64, u64)>,
-    /// The latest ping round that it replied to, and its dataset state in that reply.
+    /// The latest ping cycle that it replied to, and its dataset state in that reply.
     last_pong: Option<(u64, Option<DataState>)>,
     /// When its replication link was last up; initially the start of monitoring.
     linked_at: u64,
@@ -162,7 +162,7 @@ pub(super) struct Detector {
     links: BTreeSet<NodeId>,
     /// The members that are pinged only every [`SLOW_PING_MS`], and when that was last done.
     slow: BTreeSet<NodeId>,
-    slow_round_at: u64,
+    slow_cycle_at: u64,
     /// Whether this node's suspicions have changed since the last check.
     has_changed: bool,
     /// Whether the verdicts must be recomputed.
@@ -245,13 +245,13 @@ impl Detector {
         self.peer_states.get(&node)?.report.as_ref()
     }
 
-    /// Returns the dataset state from the node's reply to a ping later than `round`, or `None` if there is no such
+    /// Returns the dataset state from the node's reply to a ping later than `cycle`, or `None` if there is no such
     /// reply. `Some(None)` means that the node was still loading its files.
     ///
     /// Unsolicited reports are not used: they may be delayed, and a restart makes this node forget newer ones.
-    pub(super) fn data_in_pong_after(&self, node: NodeId, round: u64) -> Option<Option<DataState>> {
-        let (pong_round, data) = self.peer_states.get(&node)?.last_pong?;
-        (pong_round > round).then_some(data)
+    pub(super) fn data_in_pong_after(&self, node: NodeId, cycle: u64) -> Option<Option<DataState>> {
+        let (pong_cycle, data) = self.peer_states.get(&node)?.last_pong?;
+        (pong_cycle > cycle).then_some(data)
     }
 
     /// Drops the reports of a duplicate process that used this node ID: their sequence numbers could make the real
@@ -317,11 +317,11 @@ impl Detector {
         }
     }
 
-    /// The members to ping in this round.
-    pub(super) fn ping_targets(&mut self, round: Round, Now { ms, unix_ms }: Now) -> Vec<NodeId> {
-        let is_full = round == Round::Urgent || ms >= self.slow_round_at + SLOW_PING_MS;
+    /// The members to ping in this cycle.
+    pub(super) fn ping_targets(&mut self, kind: PingKind, Now { ms, unix_ms }: Now) -> Vec<NodeId> {
+        let is_full = kind == PingKind::Urgent || ms >= self.slow_cycle_at + SLOW_PING_MS;
         if is_full {
-            self.slow_round_at = ms;
+            self.slow_cycle_at = ms;
         }
         let due = self
             .monitored
@@ -341,16 +341,16 @@ impl Detector {
     }
 
     /// Returns false if the previous ping is recent and unanswered. More would only queue up on an overloaded peer.
-    pub(super) fn try_ping(&mut self, node: NodeId, round: u64, now: u64) -> bool {
+    pub(super) fn try_ping(&mut self, node: NodeId, cycle: u64, now: u64) -> bool {
         let Some(peer) = self.peer_states.get_mut(&node) else {
             return false;
         };
-        let answered = peer.last_pong.map_or(0, |(round, _)| round);
+        let answered = peer.last_pong.map_or(0, |(cycle, _)| cycle);
         let is_due = peer
             .last_ping
             .is_none_or(|(last, at)| answered >= last || now >= at + BACKOFF_MS);
         if is_due {
-            peer.last_ping = Some((round, now));
+            peer.last_ping = Some((cycle, now));
         }
         is_due
     }
@@ -394,16 +394,16 @@ impl Detector {
         self.peer_states.get(&node).is_some_and(is_not_claiming)
     }
 
-    /// Records the reply to ping round `round`.
-    pub(super) fn record_pong(&mut self, node: NodeId, round: u64, report: Report, now: Now) {
+    /// Records the reply to ping cycle `cycle`.
+    pub(super) fn record_pong(&mut self, node: NodeId, cycle: u64, report: Report, now: Now) {
         let Some(peer) = self.peer_states.get_mut(&node) else {
             return;
         };
         if peer
             .last_pong
-            .is_none_or(|(pong_round, _)| pong_round < round)
+            .is_none_or(|(pong_cycle, _)| pong_cycle < cycle)
         {
-            peer.last_pong = Some((round, report.data));
+            peer.last_pong = Some((cycle, report.data));
         }
         peer.view.ping_sent_ms = 0;
         peer.view.pong_received_ms = now.unix_ms;

@@ -14,8 +14,8 @@ fn restart_gap_does_not_inflate_timeout() {
     // `incarnation` counts the peer's starts: 2 means that it restarted during the gap.
     for (incarnation, limit) in [(2, 400), (1, 1500)] {
         let mut peer = PeerState::default();
-        for round in 1..=50 {
-            peer.record_heartbeat(1, round * 100);
+        for cycle in 1..=50 {
+            peer.record_heartbeat(1, cycle * 100);
         }
         peer.record_heartbeat(incarnation, 8000);
         assert!(!peer.is_timed_out(8000 + limit - 1, &adaptive(2000)));
@@ -68,8 +68,8 @@ fn lost_link_shortens_timeout_before_first_heartbeat() {
 #[test]
 fn a_lost_link_shortens_the_wait_by_a_quarter() {
     let mut peer = PeerState::default();
-    for round in 1..=50 {
-        peer.record_heartbeat(1, round * 100);
+    for cycle in 1..=50 {
+        peer.record_heartbeat(1, cycle * 100);
     }
     peer.lost_at = Some(5050);
     assert!(!peer.is_timed_out(5349, &adaptive(2000)) && peer.is_timed_out(5350, &adaptive(2000)));

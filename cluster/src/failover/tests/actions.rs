@@ -125,7 +125,7 @@ impl World {
             host.outcome = None;
             self.deliver(
                 number,
-                Event::RequestHandover {
+                Event::RequestSwitchover {
                     client: FAILOVER_CLIENT,
                 },
             );

@@ -140,14 +140,14 @@ fn validity_factor_limits_how_long_a_candidate_may_have_been_disconnected() {
 #[test]
 fn voter_does_not_fence_reachable_primary() {
     let mut world = healthy_cluster(&[3], 0);
-    let round = SeqNo {
+    let attempt = SeqNo {
         incarnation: 1,
         number: 77,
     };
     let fence = Fence {
         primary: node(0),
         epoch: 0,
-        round,
+        attempt,
     };
     let message = Message::Fence(fence);
     let from = node(2);

@@ -140,12 +140,12 @@ fn reports_outstanding_pings() {
 
 #[test]
 fn messages_round_trip() {
-    let round = SeqNo {
+    let seq = SeqNo {
         incarnation: 2,
         number: 9,
     };
     let report = Report {
-        seq: round,
+        seq,
         data: Some(DataState {
             position: Position {
                 epoch: 3,
@@ -176,7 +176,7 @@ fn messages_round_trip() {
     let fence = Fence {
         primary: node(1),
         epoch: 3,
-        round,
+        attempt: seq,
     };
     let all = [
         Message::Ping(Ping {
@@ -184,7 +184,7 @@ fn messages_round_trip() {
             claim: Some(claim),
         }),
         Message::Pong(Pong {
-            ping_seq: round,
+            ping_seq: seq,
             is_lease_granted: true,
             report,
         }),
@@ -194,7 +194,10 @@ fn messages_round_trip() {
             silence_ms: 7,
         }),
         Message::Unfence(fence),
-        Message::Handover(HandoverMessage::Paused { round, position }),
+        Message::Switchover(SwitchoverMessage::Paused {
+            attempt: seq,
+            position,
+        }),
     ];
     for message in all {
         let frame = Frame {

@@ -157,9 +157,9 @@ impl World {
             self.hosts[number].data = data;
             self.deliver(number, Event::DataChanged(data));
         }
-        if let Some(round) = paused {
+        if let Some(attempt) = paused {
             let position = data.position;
-            self.deliver(number, Event::Paused { round, position });
+            self.deliver(number, Event::Paused { attempt, position });
         }
     }
 
@@ -174,7 +174,7 @@ impl World {
         let topology = &self.log[self.hosts[number].applied_index];
         let primary = topology.shards()[&shard].primary;
         let host = &self.hosts[number];
-        let is_planned = candidate == host.node && host.failover.handovers.proposed().is_some();
+        let is_planned = candidate == host.node && host.failover.switchovers.proposed().is_some();
         let demotes = (!is_planned).then_some(primary);
         if !is_planned {
             self.check_decision(shard, primary);

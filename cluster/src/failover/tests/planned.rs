@@ -1,4 +1,4 @@
-//! Tests the handover (CLUSTER FAILOVER without FORCE): the primary pauses writes until the replica has caught up.
+//! Tests the switchover (CLUSTER FAILOVER without FORCE): the primary pauses writes until the replica has caught up.
 
 use super::super::*;
 use super::healthy_cluster;
@@ -16,7 +16,7 @@ fn run_failover(world: &mut World, number: usize, timeout_ms: u64) -> u64 {
 }
 
 #[test]
-fn repeated_handovers_succeed() {
+fn repeated_switchovers_succeed() {
     for (shards, witnesses) in [([2], 0), ([2], 1), ([3], 0)] {
         let mut world = healthy_cluster(&shards, witnesses);
         for turn in 1..=10 {
@@ -85,11 +85,11 @@ fn times_out_if_primary_does_not_pause() {
     assert_eq!(world.hosts[1].outcome, Some(Ok(())));
 }
 
-/// A replica that has requested a handover.
+/// A replica that has requested a switchover.
 struct Candidate {
     failover: Failover,
     now: Now,
-    round: SeqNo,
+    attempt: SeqNo,
     data: DataState,
 }
 
@@ -99,18 +99,18 @@ impl Candidate {
         let now = world.hosts[1].now(world.now);
         let host = world.hosts.swap_remove(1);
         let mut failover = host.failover;
-        let effects = failover.handle(now, Event::RequestHandover { client: 1 });
-        let round = effects.iter().find_map(|effect| match effect {
+        let effects = failover.handle(now, Event::RequestSwitchover { client: 1 });
+        let attempt = effects.iter().find_map(|effect| match effect {
             Effect::Send {
-                message: Message::Handover(HandoverMessage::Requested { round, .. }),
+                message: Message::Switchover(SwitchoverMessage::Requested { attempt, .. }),
                 ..
-            } => Some(*round),
+            } => Some(*attempt),
             _ => None,
         });
         Candidate {
             failover,
             now,
-            round: round.expect("the replica requests a pause"),
+            attempt: attempt.expect("the replica requests a pause"),
             data: host.data,
         }
     }
@@ -135,8 +135,8 @@ impl Candidate {
 
     fn receive_pause(&mut self, offset: u64) -> bool {
         let epoch = self.data.position.epoch;
-        let message = Message::Handover(HandoverMessage::Paused {
-            round: self.round,
+        let message = Message::Switchover(SwitchoverMessage::Paused {
+            attempt: self.attempt,
             position: Position { epoch, offset },
         });
         let from = node(0);
@@ -195,11 +195,11 @@ fn voter_change_delays_pause() {
             };
             matches!(
                 message,
-                Message::Handover(HandoverMessage::Requested { .. })
+                Message::Switchover(SwitchoverMessage::Requested { .. })
             )
         })
     };
-    assert!(!requests_pause(now, Event::RequestHandover { client: 1 }));
+    assert!(!requests_pause(now, Event::RequestSwitchover { client: 1 }));
     now.ms += VOTER_LEASE_MS - 1;
     assert!(!requests_pause(now, Event::Tick));
     now.ms += 1;
@@ -229,7 +229,7 @@ fn falls_back_to_force_if_primary_dies() {
             world.kill(0);
             world.run(world.now + 600);
         }
-        world.deliver(1, Event::RequestHandoverOrForce { client: 1 });
+        world.deliver(1, Event::RequestSwitchoverOrForce { client: 1 });
         if !is_down_before {
             world.run_until(100, |world| world.hosts[0].paused.is_some());
             assert!(!world.hosts[1].is_forcing);
@@ -238,7 +238,7 @@ fn falls_back_to_force_if_primary_dies() {
         world.run_until(600, |world| world.hosts[1].is_forcing);
         assert_eq!(world.hosts[1].outcome, None);
         assert_eq!(
-            world.hosts[1].failover.handover_state().name(),
+            world.hosts[1].failover.switchover_state().name(),
             "no-failover"
         );
     }
@@ -308,7 +308,7 @@ fn abort_fails_after_proposal() {
     let mut world = healthy_cluster(&[2], 1);
     world.request_failover(1);
     world.run_until(500, |world| {
-        world.hosts[1].failover.handovers.proposed().is_some()
+        world.hosts[1].failover.switchovers.proposed().is_some()
     });
     world.abort(1);
     assert_eq!(aborted(&world, 1), Some(Err(Refusal::AlreadyProposed)));

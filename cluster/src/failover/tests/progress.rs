@@ -144,9 +144,10 @@ fn records_forced_cause() {
 }
 
 #[test]
-fn handover_states_match_redis() {
+fn switchover_states_match_redis() {
     let mut world = healthy_cluster(&[2], 1);
-    let state = |world: &World, number: usize| world.hosts[number].failover.handover_state().name();
+    let state =
+        |world: &World, number: usize| world.hosts[number].failover.switchover_state().name();
     assert_eq!(
         [0, 1, 2].map(|number| state(&world, number)),
         ["no-failover"; 3]

@@ -1,4 +1,4 @@
-//! Tests handovers (CLUSTER FAILOVER without FORCE) and restarts while slots move, or while CLUSTER LAYOUT sets a goal
+//! Tests switchovers (CLUSTER FAILOVER without FORCE) and restarts while slots move, or while CLUSTER LAYOUT sets a goal
 //! for the numbers of shards and replicas.
 
 use super::super::*;
@@ -49,14 +49,14 @@ fn migrate(world: &mut World, confirmed: Confirmed) {
 }
 
 #[test]
-fn migration_does_not_prolong_the_pause_of_a_handover() {
+fn migration_does_not_prolong_the_pause_of_a_switchover() {
     for (confirmed, primary) in [
         (Confirmed::AllReplicas, 1),
         (Confirmed::ConnectedReplicas, 0),
     ] {
         let mut world = healthy_cluster(&[2, 1], 0);
         world.request_failover(1);
-        while world.hosts[1].failover.handovers.proposed().is_none() && world.now < 5000 {
+        while world.hosts[1].failover.switchovers.proposed().is_none() && world.now < 5000 {
             world.run(world.now + 1);
         }
         migrate(&mut world, confirmed);

@@ -1,4 +1,4 @@
-//! Tests the handover before shutdown: the primary offers its role to a replica, which runs a planned failover.
+//! Tests the switchover before shutdown: the primary offers its role to a replica, which runs a planned failover.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::topology::{AckMode, Change, InSync, Topology};
 
 const TIMEOUT_MS: u64 = 10_000;
 
-/// Starts a shutdown handover and returns its duration and outcome.
+/// Starts a shutdown switchover and returns its duration and outcome.
 fn shut_down(world: &mut World, number: usize, timeout_ms: u64) -> (u64, ShutdownOutcome) {
     world.prepare_shutdown(number, timeout_ms);
     let took = world.run_until(timeout_ms + 1000, |world| {
@@ -20,7 +20,7 @@ fn shut_down(world: &mut World, number: usize, timeout_ms: u64) -> (u64, Shutdow
         took,
         world.hosts[number]
             .shutdown_outcome
-            .expect("the handover has finished"),
+            .expect("the switchover has finished"),
     )
 }
 
@@ -91,7 +91,7 @@ fn waits_for_replica_joining_in_sync_set() {
 }
 
 #[test]
-fn returns_at_once_if_handover_is_impossible() {
+fn returns_at_once_if_switchover_is_impossible() {
     let mut world = healthy_cluster(&[1], 2);
     let (took, outcome) = shut_down(&mut world, 0, TIMEOUT_MS);
     let reason = "the shard has no replica";
@@ -101,7 +101,7 @@ fn returns_at_once_if_handover_is_impossible() {
     assert_eq!(
         (outcome, took),
         (ShutdownOutcome::NotNeeded, 0),
-        "a replica needs no handover"
+        "a replica needs no switchover"
     );
     for number in [1, 2] {
         world.kill(number);

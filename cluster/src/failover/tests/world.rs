@@ -36,7 +36,7 @@ pub(super) struct Host {
     /// A client waits for its CLUSTER FAILOVER.
     pub(super) has_failover_request: bool,
     pub(super) outcome: Option<Result<(), Refusal>>,
-    /// Whether a handover has fallen back to FORCE.
+    /// Whether a switchover has fallen back to FORCE.
     pub(super) is_forcing: bool,
     /// The last reply to CLUSTER FAILOVER ABORT.
     pub(super) aborted: Option<Result<(), Refusal>>,
@@ -50,7 +50,7 @@ pub(super) struct Host {
     pub(super) is_stuck: bool,
     /// Number of `Suspected` and `Failed` verdicts that the host has issued.
     pub(super) suspicions: u64,
-    /// The handover round for which writes are paused.
+    /// The switchover attempt for which writes are paused.
     pub(super) paused: Option<SeqNo>,
     /// When the host started to claim its lease.
     pub(super) claims_since: Option<u64>,
@@ -321,7 +321,7 @@ impl World {
             | Effect::Remove(_) => {}
             Effect::Zones(zones) => self.hosts[number].zones.extend(zones),
             Effect::Propose(change) => self.propose(number, change),
-            Effect::PauseWrites { round, .. } => self.hosts[number].paused = Some(round),
+            Effect::PauseWrites { attempt, .. } => self.hosts[number].paused = Some(attempt),
             Effect::ResumeWrites => self.hosts[number].paused = None,
             Effect::Step(step) => self.hosts[number].steps.push(step),
             Effect::FailoverCompleted { last_failover, .. } => {

@@ -162,7 +162,7 @@ impl Draft {
             Ok(site) if !(site.is_standby() && new.is_standby()) => {
                 return Err(SiteRefusal::Paired);
             }
-            Ok(site) if site.epoch > 0 => {
+            Ok(site) if site.is_paired() => {
                 site.seeds = new.seeds;
                 let pairs = site.pairs.values_mut();
                 for pair in pairs.filter(|pair| pair.state == MirrorState::Refusing) {

@@ -165,6 +165,11 @@ impl Site {
         }
     }
 
+    /// Whether the source has accepted the standby.
+    pub fn is_paired(&self) -> bool {
+        self.epoch > 0
+    }
+
     pub fn is_standby(&self) -> bool {
         self.role == SiteRole::Standby
     }

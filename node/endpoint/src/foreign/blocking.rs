@@ -5,7 +5,7 @@ use almandine_forwarding::wire::{End, Event};
 use almandine_protocol::{Value, number};
 
 use super::frames::Received;
-use super::{Adapter, Kind, Round, Verdict};
+use super::{Adapter, Exchange, Kind, Verdict};
 
 const SLICE_MS: u64 = 250;
 
@@ -49,7 +49,7 @@ impl Adapter {
     }
 
     /// Returns `None` unless the request waits for keys, with a valid timeout.
-    pub(super) fn start_blocking(&mut self, round: &mut Round, args: Args<'_>) -> Option<()> {
+    pub(super) fn start_blocking(&mut self, exchange: &mut Exchange, args: Args<'_>) -> Option<()> {
         let (at, is_in_seconds) = match self.name(args) {
             "blpop" | "brpop" | "brpoplpush" | "bzpopmax" | "bzpopmin" => (args.len() - 1, true),
             "blmove" | "blmovem" => (5, true),
@@ -66,7 +66,7 @@ impl Adapter {
                 .ceil() as u64,
             false => number::parse_u64(args.at(at))?,
         };
-        let resume = round.extras.resume.clone();
+        let resume = exchange.extras.resume.clone();
         // The relay's clock starts after the first slice.
         let waited_ms = resume
             .as_ref()
@@ -78,7 +78,7 @@ impl Adapter {
         };
         // Some versions round 0.001 down to 0, which means no timeout.
         let slice_ms = left_ms.clamp(2, SLICE_MS);
-        round.kind = if left_ms > SLICE_MS {
+        exchange.kind = if left_ms > SLICE_MS {
             Kind::Slice
         } else {
             Kind::Pipeline
@@ -93,9 +93,9 @@ impl Adapter {
             if let Some((ms, sequence)) = resume.as_ref().and_then(|resume| resume.streams.get(nth))
             {
                 words[at] = format!("{ms}-{sequence}").into();
-            } else if args.at(at) == b"$" && round.kind == Kind::Slice {
+            } else if args.at(at) == b"$" && exchange.kind == Kind::Slice {
                 self.send(
-                    round,
+                    exchange,
                     [
                         b"XREVRANGE",
                         args.at(at - count),
@@ -106,22 +106,22 @@ impl Adapter {
                     ],
                 );
                 // ASKING covers only one command.
-                if round.extras.is_asking {
-                    self.send_words(round, &["ASKING"]);
+                if exchange.extras.is_asking {
+                    self.send_words(exchange, &["ASKING"]);
                 }
             }
         }
-        self.send(round, words.iter().map(Vec::as_slice));
+        self.send(exchange, words.iter().map(Vec::as_slice));
         Some(())
     }
 
-    pub(super) fn conclude_slice(&mut self, round: &Round, replies: &[Received]) -> Verdict {
+    pub(super) fn conclude_slice(&mut self, exchange: &Exchange, replies: &[Received]) -> Verdict {
         let (last, tops) = replies.split_last().expect("the command was sent");
         let result = Some(last).filter(|last| !last.is_null());
         if let Some(reply) = result.or_else(|| tops.iter().find(|top| top.is_error())) {
             return Verdict::reply(&reply.bytes[..]);
         }
-        let args = round.requests[0].args();
+        let args = exchange.requests[0].args();
         let mut tops = tops.iter().filter(|top| top.bytes.starts_with(b"*"));
         let positions = args
             .from(args.len() - self.stream_count(args))

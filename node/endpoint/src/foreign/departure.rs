@@ -15,25 +15,27 @@ pub(super) enum Departure {
     Unplanned,
     /// Waits only for a write in flight.
     Abrupt,
-    /// Waits for the current round.
+    /// Waits for the current exchange.
     Planned,
     Pinged,
     Drained,
 }
 
+/// Why the entry node stops using a source.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Retirement {
+    /// No successor has the messages that a subscriber would miss.
     #[default]
     Abrupt,
     /// The home shard of this site takes over after a switch.
-    Handover,
+    SiteSwitch,
 }
 
 impl Adapter {
     /// Prepares for [`Adapter::close`].
     pub fn retire(&mut self, retirement: Retirement) {
         self.departure = match retirement {
-            Retirement::Handover => Departure::Planned,
+            Retirement::SiteSwitch => Departure::Planned,
             Retirement::Abrupt => Departure::Abrupt,
         };
         self.continue_departure();
@@ -47,7 +49,7 @@ impl Adapter {
         // The new primaries keep no keyspace events.
         if subscriptions.is_empty() || subscriptions.iter().any(Subscription::is_for_events) {
             self.departure = Departure::Abrupt;
-        } else if self.round.is_none() {
+        } else if self.exchange.is_none() {
             write_request([&b"PING"[..]].into_iter(), &mut self.output);
             self.departure = Departure::Pinged;
         }
@@ -68,7 +70,9 @@ impl Adapter {
 
     /// Whether closing the connection now would leave a write in doubt.
     fn is_writing(&self) -> bool {
-        self.round.as_ref().is_some_and(|round| round.writes)
+        self.exchange
+            .as_ref()
+            .is_some_and(|exchange| exchange.writes)
     }
 
     /// Returns the last events. They also answer a batch that has not reached [`Adapter::run`].

@@ -1,8 +1,13 @@
 //! Plays the owner for one attachment on a Redis or Valkey primary, over an ordinary connection with the client's user.
 //!
-//! Each batch gets one *round*: its first requests are sent together, and their replies become the answer. The relay then
-//! sends the rest again. Such a *source* keeps no receipts, so a round of writes that loses its connection ends with
+//! Each batch gets one *exchange*: its first requests are sent together, and their replies become the answer. The relay then
+//! sends the rest again. Such a *source* keeps no receipts, so an exchange of writes that loses its connection ends with
 //! [`End::Unknown`].
+//!
+//! **States.** An adapter is idle, or in one exchange of some `Kind`. Its `Departure` says how far it has left the source.
+//!
+//! **Calls.** [`Adapter::run`] starts a batch, and [`Adapter::receive`] passes the source's bytes. After either, the caller takes
+//! the output and the events. It calls [`Adapter::close`] once [`Adapter::is_finished`], or when the connection breaks.
 
 mod blocking;
 mod departure;
@@ -33,9 +38,9 @@ use self::frames::{Frames, Received};
 use self::scripts::Scripting;
 use crate::messages::source_history;
 
-/// The most requests in a round, apart from a transaction.
-const ROUND_MAX: usize = 256;
-/// The client is disconnected if the replies of a round are larger.
+/// The most requests in an exchange, apart from a transaction.
+const EXCHANGE_MAX: usize = 256;
+/// The client is disconnected if the replies of an exchange are larger.
 const REPLIES_MAX: usize = 2 << 30;
 const UNCONFIRMED: &str = "UNCERTAIN The connection to the source was lost after the last write, so it cannot be confirmed.";
 
@@ -43,7 +48,7 @@ const UNCONFIRMED: &str = "UNCERTAIN The connection to the source was lost after
 pub type Password = Rc<RefCell<Option<Vec<u8>>>>;
 
 /// What the entry node knows beyond one connection.
-pub trait Surroundings {
+pub trait EntryNode {
     /// Returns the shard whose primary has this address, as a redirect writes it.
     fn shard_at(&self, address: &str) -> Option<ShardId>;
 
@@ -69,7 +74,7 @@ pub struct Adapter {
     credentials: Credentials,
     transaction: Option<Queue>,
     remote: Remote,
-    round: Option<Round>,
+    exchange: Option<Exchange>,
     /// Set after a refusal, which may end in the middle of the next pipeline.
     was_refused: bool,
     is_interrupted: bool,
@@ -93,7 +98,7 @@ struct Remote {
     scripting: Scripting,
 }
 
-struct Round {
+struct Exchange {
     sequence: u64,
     mode: Mode,
     extras: Extras,
@@ -130,7 +135,7 @@ enum Kind {
     Slice,
 }
 
-/// The result of a round.
+/// The result of an exchange.
 struct Verdict {
     replies: Vec<Vec<u8>>,
     changes: Changes,
@@ -189,7 +194,7 @@ impl Adapter {
             credentials: Credentials::default(),
             transaction: None,
             remote: Remote::default(),
-            round: None,
+            exchange: None,
             was_refused: false,
             is_interrupted: false,
             is_spent: false,
@@ -205,12 +210,12 @@ impl Adapter {
         self.has_earlier_write = attach.written.is_some();
     }
 
-    pub fn run(&mut self, batch: Batch, around: &impl Surroundings) {
-        let mut round = Round {
+    pub fn run(&mut self, batch: Batch, around: &impl EntryNode) {
+        let mut exchange = Exchange {
             sequence: batch.sequence,
             mode: batch.mode,
             extras: batch.extras.map(|extras| *extras).unwrap_or_default(),
-            requests: parse(&batch.requests, ROUND_MAX),
+            requests: parse(&batch.requests, EXCHANGE_MAX),
             kind: Kind::Setup,
             writes: false,
             is_guarded: false,
@@ -218,8 +223,8 @@ impl Adapter {
             replies: Vec::new(),
             bytes: 0,
         };
-        let verdict = self.set_up(&mut round);
-        self.proceed(round, verdict, around);
+        let verdict = self.set_up(&mut exchange);
+        self.proceed(exchange, verdict, around);
     }
 
     /// Closes the client once its blocking command is not waiting at the source.
@@ -228,9 +233,9 @@ impl Adapter {
     }
 
     /// Handles bytes from the source.
-    pub fn receive(&mut self, mut bytes: &[u8], around: &impl Surroundings) {
+    pub fn receive(&mut self, mut bytes: &[u8], around: &impl EntryNode) {
         while !bytes.is_empty() && !self.is_spent {
-            let held = self.round.as_ref().map_or(0, |round| round.bytes);
+            let held = self.exchange.as_ref().map_or(0, |exchange| exchange.bytes);
             if self.frames.feed(&mut bytes).is_none() || held + self.frames.memory() > REPLIES_MAX {
                 self.events.push(Event::Closed);
                 self.is_spent = true;
@@ -246,14 +251,14 @@ impl Adapter {
         !self.options.is_resp3 && !self.remote.subscriptions.is_empty()
     }
 
-    fn on_reply(&mut self, reply: Received, around: &impl Surroundings) {
+    fn on_reply(&mut self, reply: Received, around: &impl EntryNode) {
         let is_message = (reply.bytes.starts_with(b">") || self.is_subscriber())
             && ["message\r", "pmessage\r", "smessage\r"]
                 .iter()
                 .any(|word| reply.after_lines(2).starts_with(word.as_bytes()));
         // Messages keep their order among the confirmations of subscriptions.
-        let Some(mut round) = self.round.take_if(|round| {
-            !is_message || (round.kind == Kind::Subscription && !round.replies.is_empty())
+        let Some(mut exchange) = self.exchange.take_if(|exchange| {
+            !is_message || (exchange.kind == Kind::Subscription && !exchange.replies.is_empty())
         }) else {
             match self.departure {
                 _ if is_message => self.events.push(Event::Push(0, reply.bytes.into())),
@@ -262,60 +267,60 @@ impl Adapter {
             }
             return;
         };
-        if matches!(round.kind, Kind::Setup | Kind::Subscription) {
+        if matches!(exchange.kind, Kind::Setup | Kind::Subscription) {
             self.remote.confirm(&reply);
         }
-        round.missing -= match round.kind {
-            Kind::Subscription if reply.is_error() => round.missing,
+        exchange.missing -= match exchange.kind {
+            Kind::Subscription if reply.is_error() => exchange.missing,
             _ => usize::from(!is_message),
         };
-        round.bytes += reply.bytes.len();
-        round.replies.push(reply);
-        self.proceed(round, None, around);
+        exchange.bytes += reply.bytes.len();
+        exchange.replies.push(reply);
+        self.proceed(exchange, None, around);
     }
 
     fn proceed(
         &mut self,
-        mut round: Round,
+        mut exchange: Exchange,
         mut verdict: Option<Verdict>,
-        around: &impl Surroundings,
+        around: &impl EntryNode,
     ) {
-        if verdict.is_none() && round.missing == 0 {
-            verdict = self.conclude(&mut round, around);
+        if verdict.is_none() && exchange.missing == 0 {
+            verdict = self.conclude(&mut exchange, around);
         }
         match verdict {
-            Some(verdict) => self.answer(verdict, round.writes),
-            None => self.round = Some(round),
+            Some(verdict) => self.answer(verdict, exchange.writes),
+            None => self.exchange = Some(exchange),
         }
     }
 
     /// Handles the complete replies. Returns `None` if more requests were sent.
-    fn conclude(&mut self, round: &mut Round, around: &impl Surroundings) -> Option<Verdict> {
-        let replies = std::mem::take(&mut round.replies);
+    fn conclude(&mut self, exchange: &mut Exchange, around: &impl EntryNode) -> Option<Verdict> {
+        let replies = std::mem::take(&mut exchange.replies);
         let refusal = replies
             .iter()
             .find_map(|reply| replies::refusal(reply, around));
-        if round.kind != Kind::Setup {
+        if exchange.kind != Kind::Setup {
             self.was_refused = refusal.is_some();
         }
-        Some(match (round.kind, refusal) {
+        Some(match (exchange.kind, refusal) {
             (Kind::Setup, _) => {
                 return self
                     .conclude_setup(&replies, around)
-                    .or_else(|| self.start(round, around));
+                    .or_else(|| self.start(exchange, around));
             }
-            (Kind::Pipeline, _) => self.conclude_pipeline(round, replies, around),
-            (Kind::Exec, refusal) => self.conclude_exec(round, &replies, refusal),
-            (Kind::Trial, _) => self.conclude_trial(round, &replies),
+            (Kind::Pipeline, _) => self.conclude_pipeline(exchange, replies, around),
+            (Kind::Exec, refusal) => self.conclude_exec(exchange, &replies, refusal),
+            (Kind::Trial, _) => self.conclude_trial(exchange, &replies),
             (Kind::WrappedScript, _)
-                if scripts::is_guard_fenced(round, &replies) && !around.is_switching() =>
+                if scripts::is_guard_fenced(exchange, &replies) && !around.is_switching() =>
             {
-                self.start_read_only(round);
+                self.start_read_only(exchange);
                 return None;
             }
-            (Kind::ReadOnlyScript, None) => return self.conclude_read_only(round, &replies),
-            (Kind::WrappedScript, refusal) => self.conclude_wrapped(round, &replies, refusal),
-            (Kind::Guard, _) => return self.conclude_guard(round, &replies[0], around),
+            (Kind::ReadOnlyScript, None) => return self.conclude_read_only(exchange, &replies),
+            (Kind::WrappedScript, refusal) => self.conclude_wrapped(exchange, &replies, refusal),
+            (Kind::Guard, _) => return self.conclude_guard(exchange, &replies[0], around),
             (Kind::ProbedScript, _) => scripts::conclude_probed(&replies, around),
             (_, Some(end)) => Verdict::end(end),
             // The source checks the permissions before it rejects keys of several slots.
@@ -323,56 +328,56 @@ impl Adapter {
                 Verdict::end(End::Continue)
             }
             (Kind::Check, _) => Verdict::reply(&replies[0].bytes[..]),
-            (Kind::Session, _) => self.conclude_session(round, &replies[0]),
+            (Kind::Session, _) => self.conclude_session(exchange, &replies[0]),
             (Kind::Subscription, _) => session::conclude_subscription(&replies),
             (Kind::Scan(at), _) => {
-                self.conclude_scan(round.requests[0].args(), at, &replies[0], around)
+                self.conclude_scan(exchange.requests[0].args(), at, &replies[0], around)
             }
-            (Kind::Slice, _) => self.conclude_slice(round, &replies),
+            (Kind::Slice, _) => self.conclude_slice(exchange, &replies),
         })
     }
 
     /// Sends the first requests, or answers without the source.
-    fn start(&mut self, round: &mut Round, around: &impl Surroundings) -> Option<Verdict> {
-        let Some(first) = round.requests.first().cloned() else {
+    fn start(&mut self, exchange: &mut Exchange, around: &impl EntryNode) -> Option<Verdict> {
+        let Some(first) = exchange.requests.first().cloned() else {
             return Some(Verdict::end(End::Continue));
         };
         let args = first.args();
         let name = self.name(args);
-        if round.extras.doubt.is_some() {
+        if exchange.extras.doubt.is_some() {
             return Some(Verdict::end(End::Unknown));
         } else if args.is(0, "post") || args.is(0, "host:") {
             // The body of an HTTP request must not run as commands.
             return Some(Verdict::end(End::Close));
         } else if self.transaction.is_some() && !matches!(name, "quit" | "reset") {
-            return self.continue_transaction(round);
+            return self.continue_transaction(exchange);
         }
         let policy = match self.admit(args) {
             Ok((_, policy)) => policy,
             Err(reply) => return Some(Verdict::reply(reply)),
         };
         let writes = policy.effects.contains(Effects::WRITES);
-        if round.mode == Mode::Check {
-            round.kind = Kind::Check;
-            self.send(round, args.from(0));
-        } else if writes && round.extras.is_uncertain {
+        if exchange.mode == Mode::Check {
+            exchange.kind = Kind::Check;
+            self.send(exchange, args.from(0));
+        } else if writes && exchange.extras.is_uncertain {
             return Some(Verdict::error(UNCERTAIN));
-        } else if self.is_interrupted && round.extras.resume.is_some() {
+        } else if self.is_interrupted && exchange.extras.resume.is_some() {
             return Some(Verdict::end(End::Close));
         } else if policy.effects.contains(Effects::SESSION) {
-            return self.start_session(round, args, around);
+            return self.start_session(exchange, args, around);
         } else if policy.effects.contains(Effects::CONFIRMS)
             && std::mem::take(&mut self.has_earlier_write)
         {
             return Some(Verdict::error(UNCONFIRMED));
         } else if policy.effects.contains(Effects::SCRIPT) {
-            return self.start_script(round, args, around);
+            return self.start_script(exchange, args, around);
         } else if let Some(at) = replies::cursor_position(name) {
-            return self.start_scan(round, args, at);
-        } else if self.start_blocking(round, args).is_none() {
-            self.start_pipeline(round);
+            return self.start_scan(exchange, args, at);
+        } else if self.start_blocking(exchange, args).is_none() {
+            self.start_pipeline(exchange);
         } else {
-            round.writes = writes;
+            exchange.writes = writes;
         }
         None
     }
@@ -416,9 +421,9 @@ impl Adapter {
             .map_or("", |(command, _)| command.name)
     }
 
-    fn send<'a>(&mut self, round: &mut Round, words: impl IntoIterator<Item = &'a [u8]>) {
+    fn send<'a>(&mut self, exchange: &mut Exchange, words: impl IntoIterator<Item = &'a [u8]>) {
         write_request(Vec::from_iter(words).into_iter(), &mut self.output);
-        round.missing += 1;
+        exchange.missing += 1;
     }
 
     fn answer(
@@ -464,6 +469,6 @@ impl Adapter {
     }
 
     pub fn awaits_replies(&self) -> bool {
-        self.round.is_some()
+        self.exchange.is_some()
     }
 }

@@ -1,6 +1,6 @@
 //! Pipelines. Unlike an owner, the source continues after a request that it refuses.
 //!
-//! A round therefore has only requests that are refused together, or whose order does not matter. If a later write has
+//! An exchange therefore has only requests that are refused together, or whose order does not matter. If a later write has
 //! run nevertheless, a retry would reverse the two, so the refused request fails instead.
 
 use std::collections::BTreeSet;
@@ -11,36 +11,36 @@ use almandine_forwarding::wire::{End, Mode};
 
 use super::frames::Received;
 use super::replies;
-use super::{Adapter, Kind, Round, Surroundings, Verdict, error};
+use super::{Adapter, EntryNode, Exchange, Kind, Verdict, error};
 
 const OVERTAKEN: &str = "TRYAGAIN The source refused this request, but ran a later one. The request has not been applied.";
 
 impl Adapter {
-    pub(super) fn start_pipeline(&mut self, round: &mut Round) {
-        let requests = std::mem::take(&mut round.requests);
+    pub(super) fn start_pipeline(&mut self, exchange: &mut Exchange) {
+        let requests = std::mem::take(&mut exchange.requests);
         let first_key = self.only_key(requests[0].args());
-        round.kind = Kind::Pipeline;
+        exchange.kind = Kind::Pipeline;
         for request in &requests {
             let args = request.args();
-            if round.missing > 0 && !self.may_join(round, first_key, args) {
+            if exchange.missing > 0 && !self.may_join(exchange, first_key, args) {
                 break;
             }
-            round.writes |= self.policies.may_write(args);
-            self.send(round, args.from(0));
+            exchange.writes |= self.policies.may_write(args);
+            self.send(exchange, args.from(0));
         }
-        round.requests = requests;
+        exchange.requests = requests;
     }
 
-    fn may_join(&self, round: &Round, first_key: Option<&[u8]>, args: Args<'_>) -> bool {
+    fn may_join(&self, exchange: &Exchange, first_key: Option<&[u8]>, args: Args<'_>) -> bool {
         let Ok((command, policy)) = self.admit(args) else {
             return false;
         };
         // Scripts and PUBLISH can pass the fence that has stopped an earlier write.
-        let is_fenced = command.flags.contains(Flags::WRITE) && !round.extras.is_uncertain;
+        let is_fenced = command.flags.contains(Flags::WRITE) && !exchange.extras.is_uncertain;
         let fits_cluster = || {
             first_key
                 .zip(self.only_key(args))
-                .is_some_and(|(first, key)| round.mode == Mode::Parts || first == key)
+                .is_some_and(|(first, key)| exchange.mode == Mode::Parts || first == key)
         };
         !self.was_refused
             && !command.flags.contains(Flags::BLOCKING)
@@ -63,9 +63,9 @@ impl Adapter {
 
     pub(super) fn conclude_pipeline(
         &self,
-        round: &Round,
+        exchange: &Exchange,
         replies: Vec<Received>,
-        around: &impl Surroundings,
+        around: &impl EntryNode,
     ) -> Verdict {
         let mut refusals =
             Vec::from_iter(replies.iter().map(|reply| replies::refusal(reply, around)));
@@ -77,9 +77,9 @@ impl Adapter {
         let mut written = BTreeSet::new();
         let (mut kept, mut skipped) = (Vec::new(), Vec::new());
         for (nth, reply) in replies.into_iter().enumerate().rev() {
-            let args = round.requests[nth].args();
+            let args = exchange.requests[nth].args();
             let is_final = nth < accepted || {
-                let key = self.only_key(args).filter(|_| round.mode == Mode::Parts);
+                let key = self.only_key(args).filter(|_| exchange.mode == Mode::Parts);
                 if refusals[nth].is_none() && self.policies.may_write(args) {
                     written.insert(key);
                 }

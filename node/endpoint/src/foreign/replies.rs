@@ -5,7 +5,7 @@ use almandine_forwarding::wire::End;
 use almandine_protocol::{Reply, Value, Version, number};
 
 use super::frames::Received;
-use super::{Adapter, Kind, Round, Surroundings, Verdict};
+use super::{Adapter, EntryNode, Exchange, Kind, Verdict};
 
 pub(super) const ABORTED: &str = "EXECABORT Transaction discarded because of: ";
 pub(super) const FENCED: &str = "NOREPLICAS Not enough good replicas to write.";
@@ -36,7 +36,7 @@ fn fence(text: &str) -> Option<End> {
 }
 
 /// Returns how to retry a request, if `reply` says that it has not run but may succeed later or elsewhere.
-pub(super) fn refusal(reply: &Received, around: &impl Surroundings) -> Option<End> {
+pub(super) fn refusal(reply: &Received, around: &impl EntryNode) -> Option<End> {
     let text = error_text(reply)?;
     match Vec::from_iter(text.splitn(4, ' '))[..] {
         ["MOVED", slot, address] if address.contains(':') => Some(End::Moved(slot.parse().ok()?)),
@@ -104,7 +104,7 @@ impl Adapter {
     /// A cursor of another primary starts over.
     pub(super) fn start_scan(
         &mut self,
-        round: &mut Round,
+        exchange: &mut Exchange,
         args: Args<'_>,
         at: usize,
     ) -> Option<Verdict> {
@@ -120,8 +120,8 @@ impl Adapter {
         let position = position.to_string();
         let mut words = Vec::from_iter(args.from(0));
         words[at] = position.as_bytes();
-        round.kind = Kind::Scan(at);
-        self.send(round, words);
+        exchange.kind = Kind::Scan(at);
+        self.send(exchange, words);
         None
     }
 
@@ -130,7 +130,7 @@ impl Adapter {
         args: Args<'_>,
         at: usize,
         reply: &Received,
-        around: &impl Surroundings,
+        around: &impl EntryNode,
     ) -> Verdict {
         let [_, _, position, elements] =
             Vec::from_iter(reply.bytes.splitn(4, |&byte| byte == b'\n'))[..]

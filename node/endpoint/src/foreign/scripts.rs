@@ -8,7 +8,7 @@ use almandine_catalog::Args;
 use almandine_forwarding::wire::End;
 
 use super::frames::Received;
-use super::{Adapter, Kind, Round, Surroundings, Verdict, replies};
+use super::{Adapter, EntryNode, Exchange, Kind, Verdict, replies};
 
 /// A *guard* counts as a write, does nothing, and has a reply of one line. Without it, a script that declares no flags
 /// would run up to its first write, and could publish or catch the refusal. The second one is for Redis 6, and for users
@@ -43,8 +43,8 @@ impl Scripting {
 }
 
 /// Whether `min-replicas-to-write` has rejected the guard of a wrapped script, and with it the transaction.
-pub(super) fn is_guard_fenced(round: &Round, replies: &[Received]) -> bool {
-    round.is_guarded
+pub(super) fn is_guard_fenced(exchange: &Exchange, replies: &[Received]) -> bool {
+    exchange.is_guarded
         && !replies[0].is_error()
         && replies::error_text(&replies[1]) == Some(replies::FENCED)
 }
@@ -53,7 +53,7 @@ fn await_fence() -> Verdict {
     Verdict::end(End::Declined(replies::FENCED.to_owned()))
 }
 
-pub(super) fn conclude_probed(replies: &[Received], around: &impl Surroundings) -> Verdict {
+pub(super) fn conclude_probed(replies: &[Received], around: &impl EntryNode) -> Verdict {
     let refusal = |reply| replies::refusal(reply, around);
     let (before, rest) = replies.split_at(replies.len() / 2);
     let is_confirmed = [before, &rest[1..]]
@@ -83,60 +83,60 @@ impl Adapter {
 
     pub(super) fn start_script(
         &mut self,
-        round: &mut Round,
+        exchange: &mut Exchange,
         args: Args<'_>,
-        around: &impl Surroundings,
+        around: &impl EntryNode,
     ) -> Option<Verdict> {
         let guard = self
             .remote
             .scripting
             .guard()
             .filter(|_| self.needs_guard(args));
-        round.is_guarded = guard.is_some();
+        exchange.is_guarded = guard.is_some();
         if self.needs_guard(args) && around.is_draining() {
             return Some(await_fence());
         } else if std::mem::take(&mut self.remote.scripting.skips_transaction) || !self.may_wrap() {
-            round.kind = Kind::Guard;
+            exchange.kind = Kind::Guard;
             match guard {
-                Some(guard) => self.send_words(round, guard),
-                None => self.send_with_probes(round),
+                Some(guard) => self.send_words(exchange, guard),
+                None => self.send_with_probes(exchange),
             }
             return None;
         }
-        round.kind = match self.remote.scripting.allows_transactions {
+        exchange.kind = match self.remote.scripting.allows_transactions {
             None => Kind::Trial,
             Some(_) => Kind::WrappedScript,
         };
-        self.send_words(round, &["MULTI"]);
+        self.send_words(exchange, &["MULTI"]);
         if let Some(guard) = guard {
-            self.send_words(round, guard);
+            self.send_words(exchange, guard);
         }
-        if round.kind == Kind::WrappedScript {
-            round.writes = self.policies.may_write(args);
-            self.send(round, args.from(0));
+        if exchange.kind == Kind::WrappedScript {
+            exchange.writes = self.policies.may_write(args);
+            self.send(exchange, args.from(0));
         }
-        self.send_words(round, &["EXEC"]);
+        self.send_words(exchange, &["EXEC"]);
         None
     }
 
     /// A source that lacks replicas for long must still serve the scripts that only read.
-    pub(super) fn start_read_only(&mut self, round: &mut Round) {
-        let request = round.requests[0].clone();
+    pub(super) fn start_read_only(&mut self, exchange: &mut Exchange) {
+        let request = exchange.requests[0].clone();
         let args = request.args();
         let name = format!("{}_ro", self.name(args));
-        round.kind = Kind::ReadOnlyScript;
-        round.writes = false;
-        if round.extras.is_asking {
-            self.send_words(round, &["ASKING"]);
+        exchange.kind = Kind::ReadOnlyScript;
+        exchange.writes = false;
+        if exchange.extras.is_asking {
+            self.send_words(exchange, &["ASKING"]);
         }
         let words = Vec::from_iter([name.as_bytes()].into_iter().chain(args.from(1)));
-        self.send(round, words);
+        self.send(exchange, words);
     }
 
     /// A script that may have failed only for being read-only waits like any write.
     pub(super) fn conclude_read_only(
         &mut self,
-        round: &mut Round,
+        exchange: &mut Exchange,
         replies: &[Received],
     ) -> Option<Verdict> {
         let reply = replies.last().expect("the script was sent");
@@ -144,7 +144,7 @@ impl Adapter {
         let lacks_command = text.starts_with("ERR unknown command")
             || (text.starts_with("NOPERM") && text.contains("_ro'"));
         if lacks_command && !self.may_wrap() {
-            self.send_with_probes(round);
+            self.send_with_probes(exchange);
             return None;
         }
         Some(match text.split(' ').next() {
@@ -157,30 +157,30 @@ impl Adapter {
     /// after its guard has passed, and not while the fence is being raised.
     pub(super) fn conclude_guard(
         &mut self,
-        round: &mut Round,
+        exchange: &mut Exchange,
         reply: &Received,
-        around: &impl Surroundings,
+        around: &impl EntryNode,
     ) -> Option<Verdict> {
         if self.remote.scripting.rejects_guard(&reply.bytes) {
             return Some(Verdict::end(End::Continue));
         } else if around.is_draining() {
             return Some(await_fence());
         } else if replies::error_text(reply) == Some(replies::FENCED) && !around.is_switching() {
-            self.start_read_only(round);
+            self.start_read_only(exchange);
         } else if let Some(end) = replies::refusal(reply, around) {
             return Some(Verdict::end(end));
         } else {
-            self.send_with_probes(round);
+            self.send_with_probes(exchange);
         }
         None
     }
 
     /// The probes use the client's command, so they need no further permission.
-    fn send_with_probes(&mut self, round: &mut Round) {
-        let request = round.requests[0].clone();
+    fn send_with_probes(&mut self, exchange: &mut Exchange) {
+        let request = exchange.requests[0].clone();
         let args = request.args();
-        round.kind = Kind::ProbedScript;
-        round.writes = self.policies.may_write(args);
+        exchange.kind = Kind::ProbedScript;
+        exchange.writes = self.policies.may_write(args);
         // The source checks a script's flags before its number of keys.
         let mut probes = vec![vec![args.at(0), args.at(1), b"-1"]];
         if self.policies.is_cluster {
@@ -200,21 +200,21 @@ impl Adapter {
         let script = Vec::from_iter(args.from(0));
         for request in probes.iter().chain([&script]).chain(&probes) {
             // ASKING covers only one command.
-            if round.extras.is_asking && round.missing > 0 {
-                self.send_words(round, &["ASKING"]);
+            if exchange.extras.is_asking && exchange.missing > 0 {
+                self.send_words(exchange, &["ASKING"]);
             }
-            self.send(round, request.iter().copied());
+            self.send(exchange, request.iter().copied());
         }
     }
 
     /// The trial is the transaction without the script, which would run unprotected after a rejected MULTI.
-    pub(super) fn conclude_trial(&mut self, round: &Round, replies: &[Received]) -> Verdict {
+    pub(super) fn conclude_trial(&mut self, exchange: &Exchange, replies: &[Received]) -> Verdict {
         let scripting = &mut self.remote.scripting;
         let exec = replies.last().expect("EXEC was sent");
         let is_open = !replies[0].is_error();
         let is_denied = replies::error_text(exec).is_some_and(|text| text.starts_with("NOPERM"));
         scripting.allows_transactions = Some(is_open && !is_denied);
-        if round.is_guarded && !scripting.rejects_guard(&replies[1].bytes) {
+        if exchange.is_guarded && !scripting.rejects_guard(&replies[1].bytes) {
             scripting.rejects_guard(exec.after_lines(1));
         }
         Verdict::end(End::Continue)
@@ -222,12 +222,12 @@ impl Adapter {
 
     pub(super) fn conclude_wrapped(
         &mut self,
-        round: &Round,
+        exchange: &Exchange,
         replies: &[Received],
         refusal: Option<End>,
     ) -> Verdict {
         let scripting = &mut self.remote.scripting;
-        let at = 1 + usize::from(round.is_guarded);
+        let at = 1 + usize::from(exchange.is_guarded);
         let (script, exec) = (&replies[at], &replies[at + 1]);
         if replies[0].is_error() {
             // The user has just lost the permission for MULTI.
@@ -236,7 +236,7 @@ impl Adapter {
         } else if !exec.is_error() {
             return Verdict::reply(exec.after_lines(at));
         }
-        let has_new_guard = round.is_guarded && scripting.rejects_guard(&replies[1].bytes);
+        let has_new_guard = exchange.is_guarded && scripting.rejects_guard(&replies[1].bytes);
         scripting.skips_transaction = refusal.is_none() && !has_new_guard;
         Verdict::end(refusal.unwrap_or(End::Continue))
     }

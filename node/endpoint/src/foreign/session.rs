@@ -17,7 +17,7 @@ use super::frames::Received;
 use super::replies;
 use super::scripts::Scripting;
 use super::transaction::CROSS_SLOT;
-use super::{Adapter, Kind, Remote, Round, Surroundings, Verdict};
+use super::{Adapter, EntryNode, Exchange, Kind, Remote, Verdict};
 
 /// The commands that add and remove each kind of subscription.
 const SUBSCRIBERS: [(ChannelKind, &str, &str); 3] = [
@@ -107,9 +107,9 @@ impl Remote {
 
 impl Adapter {
     /// Sends the requests that must succeed before those of the client. Returns a verdict if the connection cannot serve it.
-    pub(super) fn set_up(&mut self, round: &mut Round) -> Option<Verdict> {
+    pub(super) fn set_up(&mut self, exchange: &mut Exchange) -> Option<Verdict> {
         let mut subscriptions = None;
-        if let Some(restore) = round.extras.restore.take() {
+        if let Some(restore) = exchange.extras.restore.take() {
             let (old, new) = (&self.options, &restore.options);
             let fixed = |options: &Options| (options.db, options.is_resp3, options.no_touch);
             if new.is_monitor || new.tracker.is_some() || new.replies != ReplyMode::On {
@@ -125,41 +125,46 @@ impl Adapter {
             self.transaction = restore.transaction;
             subscriptions = restore.subscriptions;
         }
-        if !self.remote.is_set_up && self.greet(round).is_none() {
+        if !self.remote.is_set_up && self.greet(exchange).is_none() {
             return Some(Verdict::end(End::Close));
         }
         let has_stale_watch =
             self.remote.watch.is_some() && self.remote.watch != self.options.watch;
-        let scripts = round.extras.supplement.take().unwrap_or_default().scripts;
+        let scripts = exchange
+            .extras
+            .supplement
+            .take()
+            .unwrap_or_default()
+            .scripts;
         let changes = has_stale_watch
-            || round.extras.is_asking
+            || exchange.extras.is_asking
             || subscriptions.is_some()
             || !scripts.is_empty();
         if self.remote.is_in_multi && (changes || self.transaction.is_none()) {
             // Nothing is queued there, and the user may lack the permission for DISCARD.
-            self.send_words(round, &["EXEC"]);
+            self.send_words(exchange, &["EXEC"]);
             (self.remote.is_in_multi, self.remote.watch) = (false, None);
         } else if has_stale_watch {
-            self.send_words(round, &["UNWATCH"]);
+            self.send_words(exchange, &["UNWATCH"]);
             self.remote.watch = None;
         }
-        if subscriptions.is_some_and(|wanted| self.resubscribe(round, wanted).is_none()) {
+        if subscriptions.is_some_and(|wanted| self.resubscribe(exchange, wanted).is_none()) {
             return Some(Verdict::end(End::Close));
         }
         for source in scripts {
-            self.send(round, [&b"SCRIPT"[..], b"LOAD", &source]);
+            self.send(exchange, [&b"SCRIPT"[..], b"LOAD", &source]);
         }
-        if round.extras.is_asking {
-            self.send_words(round, &["ASKING"]);
+        if exchange.extras.is_asking {
+            self.send_words(exchange, &["ASKING"]);
         }
         if self.transaction.is_some() && !std::mem::replace(&mut self.remote.is_in_multi, true) {
-            self.send_words(round, &["MULTI"]);
+            self.send_words(exchange, &["MULTI"]);
         }
         None
     }
 
     /// Returns `None` if an ordinary subscription would move between shards, which can lose or repeat its messages.
-    fn resubscribe(&mut self, round: &mut Round, wanted: Vec<Subscription>) -> Option<()> {
+    fn resubscribe(&mut self, exchange: &mut Exchange, wanted: Vec<Subscription>) -> Option<()> {
         let wanted = BTreeSet::from_iter(wanted);
         for subscription in &wanted ^ &self.remote.subscriptions {
             if !subscription.is_for_events() {
@@ -171,50 +176,53 @@ impl Adapter {
                 true => add,
                 false => remove,
             };
-            self.send(round, [command.as_bytes(), name]);
+            self.send(exchange, [command.as_bytes(), name]);
         }
         Some(())
     }
 
     /// Returns `None` if the client has authenticated before this site became a standby, so that its password is unknown.
-    fn greet(&mut self, round: &mut Round) -> Option<()> {
+    fn greet(&mut self, exchange: &mut Exchange) -> Option<()> {
         // The link's TLS certificate may have authenticated the link's user.
-        self.send_words(round, &["RESET"]);
+        self.send_words(exchange, &["RESET"]);
         match self.credentials.clone() {
             Credentials::Password { user, .. } => {
                 let password = self.password.borrow().clone()?;
-                self.send(round, [&b"AUTH"[..], &user, &password]);
+                self.send(exchange, [&b"AUTH"[..], &user, &password]);
             }
             Credentials::Token { .. } => return None,
-            Credentials::Initial | Credentials::Anonymous => self.send_words(round, &["PING"]),
+            Credentials::Initial | Credentials::Anonymous => self.send_words(exchange, &["PING"]),
         }
         let options = self.options.clone();
         if options.is_resp3 {
-            self.send_words(round, &["HELLO", "3"]);
+            self.send_words(exchange, &["HELLO", "3"]);
         }
         if options.db != 0 {
-            self.send_words(round, &["SELECT", &options.db.to_string()]);
+            self.send_words(exchange, &["SELECT", &options.db.to_string()]);
         }
         if options.no_touch {
-            self.send_words(round, &["CLIENT", "NO-TOUCH", "ON"]);
+            self.send_words(exchange, &["CLIENT", "NO-TOUCH", "ON"]);
         }
         if !options.name.is_empty() {
             // Unlike CLIENT SETNAME, this needs no permission.
             let version = if options.is_resp3 { b"3" } else { b"2" };
-            self.send(round, [&b"HELLO"[..], version, b"SETNAME", &options.name]);
+            self.send(
+                exchange,
+                [&b"HELLO"[..], version, b"SETNAME", &options.name],
+            );
         }
         Some(())
     }
 
-    pub(super) fn send_words(&mut self, round: &mut Round, words: &[&str]) {
-        self.send(round, words.iter().map(|word| word.as_bytes()));
+    pub(super) fn send_words(&mut self, exchange: &mut Exchange, words: &[&str]) {
+        self.send(exchange, words.iter().map(|word| word.as_bytes()));
     }
 
     /// Returns a verdict if the source has not accepted the session.
     pub(super) fn conclude_setup(
         &mut self,
         mut replies: &[Received],
-        around: &impl Surroundings,
+        around: &impl EntryNode,
     ) -> Option<Verdict> {
         if !std::mem::replace(&mut self.remote.is_set_up, true) {
             self.remote.is_authenticated =
@@ -235,9 +243,9 @@ impl Adapter {
 
     pub(super) fn start_session(
         &mut self,
-        round: &mut Round,
+        exchange: &mut Exchange,
         args: Args<'_>,
-        around: &impl Surroundings,
+        around: &impl EntryNode,
     ) -> Option<Verdict> {
         let name = self.name(args);
         let is_cluster = self.policies.is_cluster;
@@ -269,16 +277,16 @@ impl Adapter {
             }
             _ => {}
         }
-        round.kind = Kind::Session;
-        self.send(round, args.from(0));
+        exchange.kind = Kind::Session;
+        self.send(exchange, args.from(0));
         if let Some((kind, _)) = subscriber(name.as_bytes()) {
             let current = self
                 .remote
                 .subscriptions
                 .iter()
                 .filter(|known| known.parts().0 == kind);
-            round.kind = Kind::Subscription;
-            round.missing = if args.len() > 1 {
+            exchange.kind = Kind::Subscription;
+            exchange.missing = if args.len() > 1 {
                 args.len() - 1
             } else {
                 current.count().max(1)
@@ -288,7 +296,7 @@ impl Adapter {
     }
 
     /// The session continues on a new connection.
-    fn reset(&mut self, around: &impl Surroundings) -> Verdict {
+    fn reset(&mut self, around: &impl EntryNode) -> Verdict {
         let Options {
             lib_name, lib_ver, ..
         } = std::mem::take(&mut self.options);
@@ -308,8 +316,8 @@ impl Adapter {
         verdict
     }
 
-    pub(super) fn conclude_session(&mut self, round: &Round, reply: &Received) -> Verdict {
-        let args = round.requests[0].args();
+    pub(super) fn conclude_session(&mut self, exchange: &Exchange, reply: &Received) -> Verdict {
+        let args = exchange.requests[0].args();
         let name = self.name(args);
         let mut verdict = Verdict::reply(
             replies::as_standalone(name, reply).unwrap_or_else(|| reply.bytes.clone()),
@@ -345,7 +353,7 @@ impl Adapter {
             "unwatch" => (options.watch, self.remote.watch) = (None, None),
             "watch" => {
                 let watch = Watch {
-                    sequence: round.sequence,
+                    sequence: exchange.sequence,
                     request: 0,
                     slot: Slot::of(args.at(1)),
                 };

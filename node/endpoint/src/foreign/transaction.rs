@@ -11,21 +11,21 @@ use almandine_protocol::write_request;
 
 use super::frames::Received;
 use super::replies;
-use super::{Adapter, Kind, Round, Verdict, error, parse};
+use super::{Adapter, Exchange, Kind, Verdict, error, parse};
 use crate::plan::first_slot;
 
 pub(super) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 
 impl Adapter {
-    pub(super) fn continue_transaction(&mut self, round: &mut Round) -> Option<Verdict> {
-        match self.name(round.requests[0].args()) {
-            "exec" => return self.start_exec(round),
+    pub(super) fn continue_transaction(&mut self, exchange: &mut Exchange) -> Option<Verdict> {
+        match self.name(exchange.requests[0].args()) {
+            "exec" => return self.start_exec(exchange),
             "discard" => return Some(self.end_transaction(b"+OK\r\n")),
             _ => {}
         }
         let mut verdict = Verdict::end(End::Continue);
         let mut more = Queue::default();
-        for request in &round.requests {
+        for request in &exchange.requests {
             let args = request.args();
             verdict
                 .replies
@@ -65,7 +65,7 @@ impl Adapter {
         Ok(())
     }
 
-    fn start_exec(&mut self, round: &mut Round) -> Option<Verdict> {
+    fn start_exec(&mut self, exchange: &mut Exchange) -> Option<Verdict> {
         let queue = self.transaction.get_or_insert_default();
         let queued = parse(&queue.requests, usize::MAX);
         let writes = queued
@@ -79,7 +79,7 @@ impl Adapter {
         let watched = self.options.watch.map(|watch| watch.slot);
         let reply = if queue.is_aborted {
             error("EXECABORT Transaction discarded because of previous errors.")
-        } else if writes && round.extras.is_uncertain {
+        } else if writes && exchange.extras.is_uncertain {
             error(UNCERTAIN)
         } else if self.policies.is_cluster && BTreeSet::from_iter(slots.chain(watched)).len() > 1 {
             error(CROSS_SLOT)
@@ -91,19 +91,19 @@ impl Adapter {
             })
         } else {
             let requests = queue.requests.clone();
-            (round.kind, round.writes, round.missing) = (Kind::Exec, writes, queued.len());
+            (exchange.kind, exchange.writes, exchange.missing) = (Kind::Exec, writes, queued.len());
             if let Some(guard) = self.remote.scripting.guard()
                 && queued
                     .iter()
                     .any(|request| self.needs_guard(request.args()))
             {
-                round.is_guarded = true;
-                self.send_words(round, guard);
+                exchange.is_guarded = true;
+                self.send_words(exchange, guard);
             }
             self.output.extend(requests);
             // Its arguments are conditions, which the source must check or reject.
-            let exec = round.requests[0].clone();
-            self.send(round, exec.args().from(0));
+            let exec = exchange.requests[0].clone();
+            self.send(exchange, exec.args().from(0));
             return None;
         };
         Some(self.end_transaction(&reply))
@@ -112,18 +112,18 @@ impl Adapter {
     /// `refusal` is the first one in `replies`, and has aborted the transaction.
     pub(super) fn conclude_exec(
         &mut self,
-        round: &Round,
+        exchange: &Exchange,
         replies: &[Received],
         refusal: Option<End>,
     ) -> Verdict {
         (self.remote.is_in_multi, self.remote.watch) = (false, None);
         let (last, queued) = replies.split_last().expect("EXEC was sent");
-        if round.is_guarded
+        if exchange.is_guarded
             && self.remote.scripting.rejects_guard(&queued[0].bytes)
             && last.is_error()
         {
             return Verdict::end(End::Continue);
-        } else if round.is_guarded && !last.is_error() && !last.is_null() {
+        } else if exchange.is_guarded && !last.is_error() && !last.is_null() {
             self.remote.scripting.rejects_guard(last.after_lines(1));
             let header = format!("*{}\r\n", queued.len() - 1);
             return self.end_transaction(&[header.as_bytes(), last.after_lines(2)].concat());

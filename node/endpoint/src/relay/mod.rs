@@ -1,4 +1,13 @@
-//! Forwards the requests of one client. The caller supplies input, events and the time, and then calls [`Relay::advance`].
+//! Forwards the requests of one client.
+//!
+//! **States.** A relay is `Open` until its node stops (`Stopping`) or an owner refuses the session (`Refused`). It then
+//! finishes the requests that are under way, and is `Closed`. Each shard that it uses has a [`Lane`] with separate states.
+//!
+//! **Invariants.** Replies leave in the order of the requests. A request stays in the backlog until it is answered, so it
+//! can be sent again. A write whose outcome no receipt can settle gets `UNCERTAIN`, and is not repeated.
+//!
+//! **Calls.** In each turn the caller passes input to [`Relay::receive`] and the owners' events to [`Relay::handle`]. It
+//! then calls [`Relay::advance`], sends what [`Relay::take_output`] returns, and closes the socket once [`Relay::is_closed`].
 
 mod events;
 mod half_close;
@@ -33,6 +42,7 @@ const REFUSED: &str =
 /// No request is sent while the client has this many bytes to read.
 const UNREAD_MAX: usize = 256 << 10;
 
+/// One client of the endpoint: its unanswered requests, a copy of its session, and its lanes to the owners.
 #[derive(Debug)]
 pub struct Relay {
     identity: Identity,
@@ -47,8 +57,10 @@ pub struct Relay {
     access: Access,
     maintenance: Maintenance,
     lanes: Vec<Lane>,
+    /// The number of the last batch, on any lane.
     sequence: u64,
     last_shard: Option<ShardId>,
+    /// The request that is running on several shards, if any.
     scatter: Option<Box<Scatter>>,
     first: FirstRequest,
     /// How many of the first requests may have run already.

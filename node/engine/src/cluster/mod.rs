@@ -16,7 +16,7 @@ pub(crate) mod databases;
 pub mod errors;
 pub(crate) mod label_query;
 mod pair;
-pub mod relay;
+pub mod publish_queue;
 pub mod search;
 pub mod settings;
 mod state;
@@ -29,7 +29,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use almandine_cluster::dataset::{Contents, Provenance, Source};
 use almandine_cluster::duplicates::ProcessId;
-use almandine_cluster::failover::{Availability, FailoverRecord, HandoverState};
+use almandine_cluster::failover::{Availability, FailoverRecord, SwitchoverState};
 use almandine_cluster::id::{ClusterId, NodeId, ShardId};
 use almandine_cluster::machine::Voters;
 use almandine_cluster::site::SiteStatus;
@@ -43,7 +43,7 @@ use almandine_resources::published::Published;
 use arc_swap::ArcSwap;
 
 use self::bus_counters::BusCounters;
-use self::relay::Relay;
+use self::publish_queue::PublishQueue;
 use self::settings::SettingsStatus;
 pub use self::state::ClusterState;
 
@@ -80,7 +80,7 @@ pub struct Cluster {
     /// Cluster bus traffic and drop counters.
     pub bus: Arc<BusCounters>,
     /// Pub/sub messages between nodes. Shared, because backpressure must apply before a message is queued.
-    pub relay: Arc<Relay>,
+    pub publish_queue: Arc<PublishQueue>,
 }
 
 /// An immutable snapshot of the cluster configuration.
@@ -114,7 +114,7 @@ pub struct Observations {
     pub detector: Arc<DetectorStatus>,
 }
 
-/// The observations of `FailureDetectorActor`. Every ping round publishes them, so snapshots share the large parts.
+/// The observations of `FailureDetectorActor`. Every ping cycle publishes them, so snapshots share the large parts.
 #[derive(Debug, Clone, Default)]
 pub struct DetectorStatus {
     /// Contains only the peers that this node has received information about.
@@ -125,7 +125,7 @@ pub struct DetectorStatus {
     pub has_quorum: bool,
     /// The failure detector's status, for health checks and INFO.
     pub availability: Availability,
-    pub switchover_state: HandoverState,
+    pub switchover_state: SwitchoverState,
     pub failovers: Arc<Failovers>,
 }
 
@@ -326,7 +326,7 @@ impl Cluster {
             completeness: AtomicU8::new(UNKNOWN),
             is_new,
             bus: Arc::default(),
-            relay: Arc::default(),
+            publish_queue: Arc::default(),
         }
     }
 

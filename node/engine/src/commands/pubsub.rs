@@ -12,7 +12,7 @@ use almandine_storage::primitives::glob::{Glob, NameFilter};
 use super::{Command, CommandResult, NodeCall, Run};
 use crate::clients::session::ReplyMode;
 use crate::cluster::ClusterView;
-use crate::cluster::relay::is_gap_notice;
+use crate::cluster::publish_queue::is_gap_notice;
 use crate::commands::help;
 
 fn subscribe(call: &mut NodeCall<'_>) -> CommandResult {
@@ -128,7 +128,7 @@ fn broadcast(call: &mut NodeCall<'_>, kind: Kind, is_delivered: bool) {
         .cluster()
         .filter(|_| kind == Kind::Channel && !is_delivered)
     {
-        cluster.relay.delegate();
+        cluster.publish_queue.delegate();
     }
     if !is_gap_notice(&publish) {
         call.registries.outgoing.broadcast(publish);

@@ -221,7 +221,7 @@ restrictions! {
         own: Some(|core| core.role.is_primary_without_lease() && !Bug::UnleasedEviction.is_planted()),
         stops: writers(&[Eviction]),
     }
-    Handover { own: Some(is_handing_over), stops: writers(&[Ping, GetAck, FailoverGetAck]) }
+    Switchover { own: Some(is_handing_over), stops: writers(&[Ping, GetAck, FailoverGetAck]) }
     FailingOver { own: Some(|core| core.node.replication.is_failing_over()), stops: writers(&[Ping, GetAck]) }
     // A heartbeat after the final snapshot would put the replicas ahead of it.
     Shutdown { own: Some(|core| core.node.is_shutting_down()), stops: writers(&[Ping]) }
@@ -486,7 +486,7 @@ fn is_handing_over(core: &Core) -> bool {
 #[inline]
 fn is_relay_full(core: &Core) -> bool {
     let cluster = core.node.cluster.as_ref();
-    core.cluster.is_cluster() && cluster.is_some_and(|it| it.relay.is_full())
+    core.cluster.is_cluster() && cluster.is_some_and(|it| it.publish_queue.is_full())
 }
 
 /// Delays a request that could publish. Scripts wait only if their client has published before.

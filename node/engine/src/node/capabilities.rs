@@ -7,7 +7,7 @@ use almandine_catalog::params::{Params, PasswordHash};
 use almandine_cluster::health::{Capabilities, TierVitals, UserLogins};
 use almandine_cluster::topology::{AckMode, Site};
 use almandine_cluster::view::Verdict;
-use almandine_journal::replication::demands;
+use almandine_journal::replication::requirements;
 
 use super::Node;
 use crate::cluster::Cluster;
@@ -22,7 +22,7 @@ impl Node {
         if shard.is_some_and(|it| it.ack_mode == AckMode::Durable) {
             params.ack_mode = "durable";
         }
-        let mut own = demands::configured(&params);
+        let mut own = requirements::configured(&params);
         let (used, exempt) = self.journal.used_and_exempt();
         let buffers = self.tier.as_ref().map_or(0, |it| it.store.buffer_memory());
         // The backlog counts toward `maxmemory`, and is empty after a full resync.

@@ -13,12 +13,12 @@ use std::sync::{Arc, OnceLock, Weak, mpsc};
 
 use almandine_catalog::params::{Params, ShutdownOptions};
 use almandine_cluster::frame::Publish;
-pub use almandine_cluster::switchover::SwitchoverRequest;
+pub use almandine_cluster::switchover_offer::SwitchoverRequest;
 use almandine_token::Check;
 
 use super::lazyfree::LazyfreeWorker;
 use crate::cluster::change::ClusterChange;
-use crate::cluster::relay::Reservation;
+use crate::cluster::publish_queue::Reservation;
 use crate::cluster::search::Inquiry;
 
 /// Work for the actors, the background tasks that do all I/O.

@@ -31,7 +31,7 @@ use almandine_cluster::slot::Slot;
 use almandine_cluster::topology::NodeLabel;
 use almandine_journal::journal::{Id, Journal};
 use almandine_journal::replication::Replication;
-use almandine_journal::replication::demands::IndexStatus;
+use almandine_journal::replication::requirements::IndexStatus;
 use almandine_resources::moment::now_ms;
 use almandine_storage::primitives::compaction::IsSparse;
 use almandine_storage::{Databases, Layout, Rng, SlotOf};
@@ -373,7 +373,7 @@ impl Node {
     /// Queues messages for the subscribers of other nodes.
     pub fn broadcast(&self, messages: Vec<Publish>) {
         if let Some(cluster) = self.cluster.as_ref().filter(|_| !messages.is_empty()) {
-            let reservation = cluster.relay.reserve(&messages);
+            let reservation = cluster.publish_queue.reserve(&messages);
             self.effects.emit(Effect::Broadcast(messages, reservation));
         }
     }

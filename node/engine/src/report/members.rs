@@ -246,8 +246,8 @@ impl Bus {
         let dropped = DropReason::ALL.map(|(reason, _)| (reason, cluster.bus.dropped(reason)));
         Some(Bus {
             dropped,
-            pubsub_queued_bytes: cluster.relay.queued_bytes() as u64,
-            pubsub_dropped: cluster.relay.dropped.load(Ordering::Relaxed),
+            pubsub_queued_bytes: cluster.publish_queue.queued_bytes() as u64,
+            pubsub_dropped: cluster.publish_queue.dropped.load(Ordering::Relaxed),
         })
     }
 

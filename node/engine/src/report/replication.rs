@@ -1,11 +1,11 @@
 //! INFO replication: the primary, the replicas, the backlog and the last failover.
 
-use almandine_cluster::failover::{FailoverRecord, HandoverState};
+use almandine_cluster::failover::{FailoverRecord, SwitchoverState};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{Role, Topology};
 use almandine_journal::journal::Journal;
 use almandine_journal::replication::verification::{Healed, Mismatch};
-use almandine_journal::replication::{LinkState, Replica, ReplicaState, Standing, Upstream};
+use almandine_journal::replication::{KeyCountStatus, LinkState, Replica, ReplicaState, Upstream};
 use almandine_resources::moment::steady_ms;
 
 use super::Shared;
@@ -365,7 +365,8 @@ impl ReplicaInfo {
     fn new(replica: &Replica, view: Option<&ClusterView>, now_ms: i64) -> ReplicaInfo {
         let is_in_sync = |view: &ClusterView| {
             let is_member = |node| view.in_sync.contains(&node);
-            replica.node.is_some_and(is_member) && replica.standing() == Standing::Accepted
+            replica.node.is_some_and(is_member)
+                && replica.key_count_status() == KeyCountStatus::Accepted
         };
         ReplicaInfo {
             ip: replica.ip.clone(),
@@ -425,7 +426,7 @@ fn failovers(
     let state = match detector.switchover_state {
         // A FAILOVER to a server outside the group.
         _ if node.replication.is_failing_over() => node.replication.failover().name(),
-        HandoverState::Idle if has_switchover => "waiting-for-sync",
+        SwitchoverState::Idle if has_switchover => "waiting-for-sync",
         state => state.name(),
     };
     let shard_of = |topology: &Topology, node| topology.role(node)?.shard();

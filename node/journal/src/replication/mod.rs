@@ -11,12 +11,12 @@
 //! change. Each change increments the role epoch, which invalidates links started for an earlier role.
 //! The times of links and of FAILOVER are [`steady_ms`](almandine_resources::moment::steady_ms).
 
-pub mod demands;
 mod failover;
 mod grace;
 mod rdb_framing;
 mod replica;
 mod required_acks;
+pub mod requirements;
 mod upstream;
 pub mod verification;
 
@@ -37,7 +37,8 @@ pub use failover::{Failover, Plan, Step};
 pub use grace::{AckGracePeriod, Tick};
 pub use rdb_framing::RdbFraming;
 pub use replica::{
-    RdbContents, Reader, ReplconfOptions, Replica, ReplicaState, Standing, SyncKind, SyncRequest,
+    KeyCountStatus, RdbContents, Reader, ReplconfOptions, Replica, ReplicaState, SyncKind,
+    SyncRequest,
 };
 pub use upstream::{Incompatibility, LinkState, SourceGroup, Upstream};
 

@@ -20,7 +20,7 @@ pub enum ReplicaState {
 
 /// What a replica reports about the comparison of its key counts with the primary's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum KeyCountStatus {
     /// They are equal, or are not compared.
     Accepted,
     /// The first comparison on this link is still to come.
@@ -28,13 +28,13 @@ pub enum Standing {
     Differing,
 }
 
-impl Standing {
+impl KeyCountStatus {
     /// Returns the word that REPLCONF ACK carries.
     pub fn word(self) -> Option<&'static str> {
         match self {
-            Standing::Accepted => None,
-            Standing::Unproven => Some("unproven"),
-            Standing::Differing => Some("differing"),
+            KeyCountStatus::Accepted => None,
+            KeyCountStatus::Unproven => Some("unproven"),
+            KeyCountStatus::Differing => Some("differing"),
         }
     }
 }
@@ -66,7 +66,7 @@ pub struct Replica {
     /// Whether it is another server than Almandine, and may lack commands.
     pub is_foreign: bool,
     state: AtomicU8,
-    standing: AtomicU8,
+    key_count_status: AtomicU8,
     /// The highest offset reported, by PSYNC or REPLCONF ACK.
     acknowledged: AtomicU64,
     /// The offset that the replica has fsynced to its AOF.
@@ -174,7 +174,7 @@ impl Replica {
             is_tool: false,
             is_foreign: false,
             state: AtomicU8::new(ReplicaState::Waiting as u8),
-            standing: AtomicU8::new(Standing::Accepted as u8),
+            key_count_status: AtomicU8::new(KeyCountStatus::Accepted as u8),
             acknowledged: AtomicU64::new(0),
             synced: AtomicU64::new(0),
             confirmed: AtomicU64::new(0),
@@ -226,16 +226,17 @@ impl Replica {
         self.state.store(state as u8, Ordering::Release);
     }
 
-    pub fn standing(&self) -> Standing {
-        match self.standing.load(Ordering::Acquire) {
-            0 => Standing::Accepted,
-            1 => Standing::Unproven,
-            _ => Standing::Differing,
+    pub fn key_count_status(&self) -> KeyCountStatus {
+        match self.key_count_status.load(Ordering::Acquire) {
+            0 => KeyCountStatus::Accepted,
+            1 => KeyCountStatus::Unproven,
+            _ => KeyCountStatus::Differing,
         }
     }
 
-    pub fn set_standing(&self, standing: Standing) {
-        self.standing.store(standing as u8, Ordering::Release);
+    pub fn set_key_count_status(&self, key_count_status: KeyCountStatus) {
+        self.key_count_status
+            .store(key_count_status as u8, Ordering::Release);
     }
 
     /// Records that the replica has reached `offset` and has fsynced up to `synced`.
@@ -256,7 +257,7 @@ impl Replica {
 
     /// Returns the explicitly acknowledged offset, or `None` unless the replica is online and its data is accepted.
     pub fn confirmed(&self) -> Option<u64> {
-        let counts = self.is_online_copy() && self.standing() == Standing::Accepted;
+        let counts = self.is_online_copy() && self.key_count_status() == KeyCountStatus::Accepted;
         counts.then(|| self.confirmed.load(Ordering::Acquire))
     }
 

@@ -9,7 +9,7 @@ use almandine_cluster::history::{History, Id};
 use almandine_cluster::id::{ClusterId, NodeId, ShardId};
 use almandine_cluster::nodes_conf::{self, ParsedFile};
 use almandine_cluster::site::foreign::{self, Imports};
-use almandine_cluster::site::{Coordinator, Local, Sample, Sighting};
+use almandine_cluster::site::{Coordinator, Local, PollResult, Sample};
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::topology::{
     Address, Admission, Change, ExternalPrimary, Kind, MirrorState, PeerKind, SiteChange, Topology,
@@ -173,36 +173,36 @@ impl World {
             .unwrap()
     }
 
-    fn sighting(&self, shard: usize) -> Option<Sighting> {
+    fn poll_result(&self, shard: usize) -> Option<PollResult> {
         let (site, counterpart) = (self.topology.site()?, self.counterpart(shard));
-        let mut sighting = Sighting {
+        let mut poll_result = PollResult {
             at_ms: self.now_ms,
             claim_version: site.next_claim_version(),
             kind: Some(PeerKind::Cluster),
-            ..Sighting::default()
+            ..PollResult::default()
         };
         let asked = counterpart.unwrap_or(0);
         let Ok(ParsedFile::Foreign(conf)) = nodes_conf::read(&self.source.nodes(asked)) else {
             panic!("{}", self.source.nodes(asked));
         };
-        foreign::read_cluster(site, &conf, "unused", &mut sighting).unwrap();
+        foreign::read_cluster(site, &conf, "unused", &mut poll_result).unwrap();
         let (info, own) = (self.source.shards[asked].info(), &conf.nodes[&conf.myself]);
         let field = |name: &str| info_field(&info, name);
         let (history, offset) = foreign::position(field)?;
-        sighting.sample = counterpart.map(|_| Sample {
+        poll_result.sample = counterpart.map(|_| Sample {
             history,
             offset: offset + self.backlog,
             slots: own.slots.without(&own.migrating.keys().copied().collect()),
             imports: Some(Imports::new(own.epoch, field)),
         });
-        sighting.users = (counterpart == Some(0)).then(|| self.users.clone());
-        Some(sighting)
+        poll_result.users = (counterpart == Some(0)).then(|| self.users.clone());
+        Some(poll_result)
     }
 
     /// Polls the source from one node. The first node is the Raft leader.
     pub(crate) fn poll(&mut self, shard: usize) {
         self.now_ms += 1;
-        let Some(sighting) = self.sighting(shard) else {
+        let Some(poll_result) = self.poll_result(shard) else {
             return;
         };
         let (ms, node) = (self.now_ms, &mut self.shards[shard]);
@@ -219,7 +219,7 @@ impl World {
             reachable: &BTreeSet::<NodeId>::from([1, 2, 3].map(node_id)),
         };
         self.proposals
-            .extend(node.coordinator.step(&local, Ok(&sighting)));
+            .extend(node.coordinator.step(&local, Ok(&poll_result)));
     }
 
     pub(crate) fn disconnect(&mut self, shard: usize) {

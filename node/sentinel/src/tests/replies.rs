@@ -1,6 +1,6 @@
 //! Tests of Sentinel requests and replies.
 
-use almandine_cluster::failover::HandoverState;
+use almandine_cluster::failover::SwitchoverState;
 
 use super::*;
 
@@ -305,7 +305,7 @@ fn rejects_failover_in_progress_or_without_candidate() {
     let cluster = port.data_node.cluster.as_ref().expect("node is in a group");
     cluster
         .detector
-        .update(|status| status.switchover_state = HandoverState::WaitingForSync);
+        .update(|status| status.switchover_state = SwitchoverState::WaitingForSync);
     let again = send(
         &mut port,
         &mut client,

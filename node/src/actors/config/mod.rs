@@ -86,7 +86,7 @@ pub struct ConfigActor {
     gates: Arc<ReplyGates>,
     handshakes: Handshakes,
     detector: DetectorAddress,
-    relays: Arc<Relays>,
+    carriers: Arc<Carriers>,
     /// Taken when the actor starts.
     membership: Option<Membership>,
     driver: Option<ClusterDriver>,
@@ -104,7 +104,7 @@ pub struct ConfigActor {
 
 /// The actors that carry clients' traffic between the nodes of a cluster, once they have started.
 #[derive(Debug, Default)]
-pub struct Relays {
+pub struct Carriers {
     pub pubsub: OnceLock<Addr<PubSubActor>>,
     pub search: OnceLock<Addr<SearchActor>>,
 }
@@ -116,7 +116,7 @@ impl ConfigActor {
         gates: Arc<ReplyGates>,
         handshakes: Handshakes,
         detector: DetectorAddress,
-        relays: Arc<Relays>,
+        carriers: Arc<Carriers>,
         membership: Option<Membership>,
         parent: Recipient<ChildExited>,
     ) -> Self {
@@ -125,7 +125,7 @@ impl ConfigActor {
             gates,
             handshakes,
             detector,
-            relays,
+            carriers,
             membership,
             driver: None,
             bus: None,
@@ -228,7 +228,7 @@ impl ConfigActor {
     fn start_pubsub(&self, arbiter: &Arbiter, bus: &Bus) {
         let (node, control) = (self.node.clone(), bus.clone());
         let exit_guard = ExitGuard::new(Child::PubSub, self.parent.clone());
-        let pubsub = self.relays.pubsub.get_or_init(|| {
+        let pubsub = self.carriers.pubsub.get_or_init(|| {
             PubSubActor::start_in_arbiter(&arbiter.handle(), move |_| {
                 PubSubActor::new(node, control, exit_guard)
             })
@@ -249,7 +249,7 @@ impl ConfigActor {
             ExitGuard::new(Child::Search, self.parent.clone()),
         );
         let search = self
-            .relays
+            .carriers
             .search
             .get_or_init(|| SearchActor::start_in_arbiter(&arbiter.handle(), |_| search));
         bus.actor
@@ -385,7 +385,7 @@ impl Handler<KeyspaceLoaded> for ConfigActor {
             .driver
             .as_ref()
             .is_some_and(|driver| !driver.is_ready_to_meet());
-        if let Some(pubsub) = self.relays.pubsub.get() {
+        if let Some(pubsub) = self.carriers.pubsub.get() {
             pubsub.do_send(DeliverTo(shard.clone().recipient()));
         }
         self.start_migrations_and_search(shard.clone());

@@ -19,7 +19,6 @@
 
 mod busy_poll;
 mod handlers;
-mod handover;
 mod held;
 #[cfg_attr(not(target_os = "linux"), path = "io_uring/absent.rs")]
 mod io_uring;
@@ -30,6 +29,7 @@ pub mod messages;
 pub(super) mod outbox;
 mod pause;
 mod probe_error;
+mod release;
 mod relocation;
 mod remainder;
 mod replies;

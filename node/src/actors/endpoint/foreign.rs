@@ -9,7 +9,7 @@ use std::time::Duration;
 use almandine_catalog::params::PasswordHash;
 use almandine_cluster::id::ShardId;
 use almandine_cluster::topology::{ExternalPrimary, SwitchStage};
-use almandine_endpoint::foreign::{Adapter, Retirement, Surroundings};
+use almandine_endpoint::foreign::{Adapter, EntryNode, Retirement};
 use almandine_engine::node::Node;
 use almandine_forwarding::state::Credentials;
 use almandine_forwarding::wire::{AttachmentId, Event, Identity, Request, Response};
@@ -198,7 +198,7 @@ fn is_protected(node: &Node, client: &Identity) -> bool {
     !is_local && node.params().protected_mode && node.accounts.acl().allows_anonymous()
 }
 
-impl Surroundings for Router {
+impl EntryNode for Router {
     fn shard_at(&self, address: &str) -> Option<ShardId> {
         let (host, port) = address.rsplit_once(':')?;
         self.targets.find(|target| matches!(&target.peer, Peer::Foreign(to) if to.host == host && port.parse() == Ok(to.port)))

@@ -107,7 +107,7 @@ impl Links {
 
     /// Asks a former primary for a response that follows all its answers so far. A status may be on its way already,
     /// but an owner sends its revision only on request.
-    pub(super) fn await_handover(&mut self, peer: &Peer) {
+    pub(super) fn await_former_primary(&mut self, peer: &Peer) {
         self.probe(peer);
         if let Some(link) = self.open.get_mut(peer) {
             link.queries += 1;
@@ -134,7 +134,7 @@ impl Links {
         }
     }
 
-    /// Whether a former primary is alive, and has yet to respond to [`Links::await_handover`].
+    /// Whether a former primary is alive, and has yet to respond to [`Links::await_former_primary`].
     pub(super) fn is_handing_over(&self, peer: &Peer) -> bool {
         self.open.get(peer).is_some_and(|link| {
             (link.awaits_status || (link.revision >= 2 && link.queries > 0))

@@ -1,6 +1,6 @@
 //! The primaries that serve the endpoint: those of this site, or on a standby those of the other one.
 //!
-//! Relays know a shard by the ID of its *lane*. When the sites change roles, a shard takes over the lane of its
+//! Carriers know a shard by the ID of its *lane*. When the sites change roles, a shard takes over the lane of its
 //! counterpart, so that a batch in doubt goes where its receipt is.
 
 use std::collections::BTreeMap;
@@ -63,7 +63,7 @@ fn remote(site: &Site, shards: &[PeerShard]) -> Vec<Target> {
     Vec::from_iter(
         shards
             .iter()
-            .filter(|_| site.epoch > 0)
+            .filter(|_| site.is_paired())
             .filter_map(|shard| {
                 Some(Target {
                     peer: peer(Rc::new(shard.nodes.first()?.address.clone())),

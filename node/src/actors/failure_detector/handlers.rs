@@ -2,7 +2,7 @@
 
 use actix::{Context, Handler};
 use almandine_cluster::driver::DetectorInput;
-use almandine_cluster::failover::{Event, HandoverMessage, Message, ShutdownOutcome};
+use almandine_cluster::failover::{Event, Message, ShutdownOutcome, SwitchoverMessage};
 
 use super::FailureDetectorActor;
 use super::messages::{Detect, PrepareShutdown};
@@ -16,12 +16,12 @@ impl Handler<Detect> for FailureDetectorActor {
             return self.handle_event(input);
         };
         match &event {
-            Event::Tick | Event::LastTickOfRound => {
+            Event::Tick | Event::LastTickOfCycle => {
                 self.tick(event);
                 return self.schedule_lease_tick(ctx);
             }
             Event::Received {
-                message: Message::Handover(HandoverMessage::Paused { position, .. }),
+                message: Message::Switchover(SwitchoverMessage::Paused { position, .. }),
                 ..
             } => self.refresh_at_offset(position.offset, ctx),
             Event::LinkUp { node } => drop(self.exited.remove(node)),
@@ -63,7 +63,7 @@ impl Handler<PrepareShutdown> for FailureDetectorActor {
 impl Handler<WritesPaused> for FailureDetectorActor {
     type Result = ();
 
-    fn handle(&mut self, WritesPaused { round, offset }: WritesPaused, _: &mut Context<Self>) {
-        self.handle_event(DetectorInput::WritesPaused(round, offset));
+    fn handle(&mut self, WritesPaused { attempt, offset }: WritesPaused, _: &mut Context<Self>) {
+        self.handle_event(DetectorInput::WritesPaused(attempt, offset));
     }
 }

@@ -18,11 +18,11 @@ pub struct DetectorReport(pub Effect);
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub enum PrepareShutdown {
-    /// Starts the handover, if this node is a primary.
+    /// Starts the switchover, if this node is a primary.
     Start {
         /// Identifies the shutdown attempt in the reply.
         attempt: u64,
-        /// The time limit for the handover.
+        /// The time limit for the switchover.
         timeout_ms: u64,
         reply_to: Recipient<ShutdownReady>,
     },
@@ -30,7 +30,7 @@ pub enum PrepareShutdown {
     Cancel,
 }
 
-/// The reply to [`PrepareShutdown`], with the result of the handover.
+/// The reply to [`PrepareShutdown`], with the result of the switchover.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct ShutdownReady {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use almandine_cluster::dataset::Contents;
 use almandine_cluster::id::NodeId;
 use almandine_engine::cluster::Cluster;
-use almandine_journal::replication::{Replica, Replication, Standing};
+use almandine_journal::replication::{KeyCountStatus, Replica, Replication};
 
 /// Returns the state of the node's data, or `None` while it is loading.
 pub(super) fn contents(cluster: &Cluster, replication: &Replication) -> Option<Contents> {
@@ -21,7 +21,7 @@ pub(super) fn contents(cluster: &Cluster, replication: &Replication) -> Option<C
 
 /// Returns the replicas that report other key counts than this primary's.
 pub(super) fn differing(links: &[Arc<Replica>]) -> BTreeSet<NodeId> {
-    let differs = |link: &&Arc<Replica>| link.standing() == Standing::Differing;
+    let differs = |link: &&Arc<Replica>| link.key_count_status() == KeyCountStatus::Differing;
     links
         .iter()
         .filter(differs)

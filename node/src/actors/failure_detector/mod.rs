@@ -61,7 +61,7 @@ pub struct FailureDetectorActor {
     reasons: Reasons,
     /// The uptime at the last tick.
     ticked_at: Option<u64>,
-    /// The shutdown attempt that is waiting for a handover, and the actor to notify.
+    /// The shutdown attempt that is waiting for a switchover, and the actor to notify.
     pending_shutdown: Option<(u64, Recipient<ShutdownReady>)>,
     _exit_guard: ExitGuard,
 }
@@ -232,7 +232,7 @@ impl FailureDetectorActor {
         let current = (
             has_quorum,
             failover.availability(),
-            failover.handover_state(),
+            failover.switchover_state(),
         );
         let old = cluster.detector.get();
         if current != (old.has_quorum, old.availability, old.switchover_state) {
@@ -258,13 +258,13 @@ impl FailureDetectorActor {
 
     fn tick(&mut self, tick: Event) {
         self.detect_pause();
-        let round = self.driver.failover().map(Failover::round);
+        let cycle = self.driver.failover().map(Failover::cycle);
         self.handle_event(tick);
         self.handle_event(Event::Observed(inputs::health_sample(&self.node)));
         self.report_replication();
         self.publish_status();
         // This copies an entry for every member, so it is not done on every tick.
-        if round != self.driver.failover().map(Failover::round) {
+        if cycle != self.driver.failover().map(Failover::cycle) {
             self.publish_peers();
         }
     }
@@ -280,7 +280,7 @@ impl FailureDetectorActor {
         }
     }
 
-    /// Refreshes the data state as soon as this replica reaches `offset`, where the primary has paused for a handover.
+    /// Refreshes the data state as soon as this replica reaches `offset`, where the primary has paused for a switchover.
     fn refresh_at_offset(&self, offset: u64, ctx: &mut Context<Self>) {
         let node = self.node.clone();
         let caught_up = poll_fn(move |task| {
@@ -289,8 +289,8 @@ impl FailureDetectorActor {
                 false => Poll::Pending,
             }
         });
-        // The primary aborts the handover after this time.
-        let timeout = Duration::from_millis(failover::HANDOVER_TIMEOUT_MS);
+        // The primary aborts the switchover after this time.
+        let timeout = Duration::from_millis(failover::SWITCHOVER_TIMEOUT_MS);
         let caught_up = tokio::time::timeout(timeout, caught_up).into_actor(self);
         ctx.spawn(caught_up.map(|_, me, _| me.handle_event(DetectorInput::DataChanged)));
     }

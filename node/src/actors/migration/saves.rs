@@ -87,7 +87,7 @@ async fn save(node: &Node, offset: u64) -> Result<(), SaveFailed> {
     let requested = Some(Instant::now());
     let failures = node.persistence.lock().snapshot.failed;
     let mut is_snapshot_requested = false;
-    // Every round reads the parameters again, because CONFIG SET can change the kind of persistence.
+    // Every pass reads the parameters again, because CONFIG SET can change the kind of persistence.
     loop {
         let (params, state) = (node.params(), node.persistence.lock().clone());
         if params.appendonly {

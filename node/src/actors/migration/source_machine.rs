@@ -1,4 +1,11 @@
 //! The source's protocol for one attempt, as a pure state machine. `wire.rs` shows the exchange.
+//!
+//! **States.** `Beginning`, `Copying`, passes of `CatchingUp`, `ComparingSaves`, `Paused` and `Committing`, in that order. A
+//! snapshot on this node can lead from `ComparingSaves` back to the passes.
+//!
+//! **Invariant.** Ownership is transferred only after the target has confirmed every write up to the pause.
+//!
+//! **Calls.** The first call of [`Source::step`] passes [`Event::Done`]. Each later one passes the result of the last effect.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -21,9 +28,9 @@ const PAUSED_TIMEOUT: Duration = Duration::from_secs(3);
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3600);
 /// How often the target saves again because the source has. The limit keeps frequent snapshots from stalling a migration.
 const SAVE_REPEATS_MAX: u32 = 2;
-/// Writes are paused after a round of catching up that took at most this long, or after this many slower ones.
-const QUICK_ROUND: Duration = Duration::from_millis(3);
-const ROUNDS_MAX: u32 = 8;
+/// Writes are paused after a pass of catching up that took at most this long, or after this many slower ones.
+const QUICK_PASS: Duration = Duration::from_millis(3);
+const PASSES_MAX: u32 = 8;
 
 /// The result of the last effect of the previous step.
 pub(super) enum Event {
@@ -49,12 +56,12 @@ pub(super) enum Effect {
 
 type Step = Result<Vec<Effect>, TransferError>;
 
-/// An `Instant` is the start of the round or of the pause.
+/// An `Instant` is the start of the pass or of the pause.
 #[derive(Debug, Clone, Copy)]
 enum State {
     Beginning,
     Copying,
-    BetweenRounds,
+    BetweenPasses,
     /// Sending changes until the target has saved the keys, and so few remain that the pause will be short.
     CatchingUp(Instant),
     /// Ensuring that the target's files are at least as recent as this node's last snapshot.
@@ -67,7 +74,7 @@ enum State {
 #[derive(Default)]
 struct Save {
     requested: Option<Instant>,
-    slow_rounds: u32,
+    slow_passes: u32,
     is_confirmed: bool,
 }
 
@@ -128,18 +135,18 @@ impl Source {
             }
             (Copying, Exported(chunk)) => {
                 if chunk.is_complete {
-                    self.state = BetweenRounds;
+                    self.state = BetweenPasses;
                 }
                 send(chunk, Vec::new())
             }
-            (BetweenRounds, Done) if Bug::EarlyDeletion.is_planted() => self.pause(now),
-            (BetweenRounds, Done) => {
+            (BetweenPasses, Done) if Bug::EarlyDeletion.is_planted() => self.pause(now),
+            (BetweenPasses, Done) => {
                 self.save.requested.get_or_insert(now);
-                let stage = ExportStage::CatchingUp(self.save.slow_rounds);
+                let stage = ExportStage::CatchingUp(self.save.slow_passes);
                 self.export(CatchingUp(now), stage)
             }
             (CatchingUp(_), Exported(chunk)) => confirm(chunk, Checkpoint::Keys),
-            (CatchingUp(started), Received(reply)) => self.end_round(started, now, reply)?,
+            (CatchingUp(started), Received(reply)) => self.end_pass(started, now, reply)?,
             (ComparingSaves, SnapshotTime(latest)) => {
                 if latest < self.save.requested || self.save_repeats_left == 0 {
                     self.pause(now)
@@ -150,7 +157,7 @@ impl Source {
             (ComparingSaves, Exported(chunk)) => {
                 self.save_repeats_left -= 1;
                 self.save = Save::default();
-                self.state = BetweenRounds;
+                self.state = BetweenPasses;
                 send(chunk, vec![Effect::Send(Message::SaveAgain)])
             }
             (Paused(_), Exported(chunk)) => confirm(chunk, Checkpoint::Final),
@@ -171,14 +178,14 @@ impl Source {
         })
     }
 
-    fn end_round(&mut self, started: Instant, now: Instant, reply: Message) -> Step {
-        let requested = self.save.requested.expect("a round has started");
+    fn end_pass(&mut self, started: Instant, now: Instant, reply: Message) -> Step {
+        let requested = self.save.requested.expect("a pass has started");
         self.save.is_confirmed = matches!(reply, Message::Confirmed(_));
-        self.state = State::BetweenRounds;
+        self.state = State::BetweenPasses;
         match reply {
             Message::Confirmed(_) => {
-                self.save.slow_rounds += 1;
-                if now - started > QUICK_ROUND && self.save.slow_rounds < ROUNDS_MAX {
+                self.save.slow_passes += 1;
+                if now - started > QUICK_PASS && self.save.slow_passes < PASSES_MAX {
                     return Ok(Vec::new());
                 }
                 self.state = State::ComparingSaves;

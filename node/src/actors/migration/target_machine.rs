@@ -1,4 +1,11 @@
 //! The target's protocol for one attempt, as a pure state machine. `wire.rs` shows the exchange.
+//!
+//! **States.** `Preparing` empties the slots. `Importing` applies requests, and alternates with `Saving` whenever the source asks
+//! for a confirmation. `Finishing` follows the source's pause.
+//!
+//! **Invariant.** The final confirmation is sent only when every request is applied and replicated.
+//!
+//! **Calls.** The first call of [`Target::step`] passes [`Event::Done`]. Each later one passes the result of the last effect.
 
 use std::mem::replace;
 

@@ -79,7 +79,7 @@ fn source_repeats_the_save_twice_at_most_and_only_if_the_target_can() {
 }
 
 #[test]
-fn source_limits_slow_rounds_and_the_wait_for_a_save() {
+fn source_limits_slow_passes_and_the_wait_for_a_save() {
     let latency = Duration::from_secs(1800);
     let run = |replies| run_source(ClusterVersion::SUPPORTED, latency, false, replies);
     assert_eq!(

@@ -9,7 +9,7 @@ use tracing::warn;
 use super::NodeActor;
 use super::messages::{RebindRequest, ShutdownRequest};
 use crate::actors::config::messages::{ChangeCluster, ParametersChanged, SwitchPrimary};
-use crate::actors::config::{ConfigActor, Relays};
+use crate::actors::config::{Carriers, ConfigActor};
 use crate::actors::handshake::Handshakes;
 use crate::actors::history::{HistoryActor, Save};
 use crate::actors::persistence::PersistenceActor;
@@ -36,7 +36,7 @@ pub(super) struct Addresses {
     pub(super) config: OnceLock<Addr<ConfigActor>>,
     /// Parameter changes that `config` has not applied yet.
     changed: ParametersChanged,
-    pub(super) relays: Arc<Relays>,
+    pub(super) carriers: Arc<Carriers>,
     pub(super) persistence: OnceLock<Addr<PersistenceActor>>,
     /// The command thread, once it has loaded its data.
     pub(super) shard: OnceLock<Addr<ShardActor>>,
@@ -85,11 +85,11 @@ impl Addresses {
             Effect::ChangeCluster(request) => {
                 send_to(&self.config, |to| to.do_send(ChangeCluster(request)))
             }
-            Effect::Broadcast(messages, reservation) => send_to(&self.relays.pubsub, |to| {
+            Effect::Broadcast(messages, reservation) => send_to(&self.carriers.pubsub, |to| {
                 to.do_send(Broadcast(messages, reservation))
             }),
             Effect::Inquire(inquiry) => {
-                send_to(&self.relays.search, |to| to.do_send(Inquire(inquiry)))
+                send_to(&self.carriers.search, |to| to.do_send(Inquire(inquiry)))
             }
             Effect::RoleChanged => send_to(&self.replication, |to| to.do_send(RoleChanged)),
             Effect::RequestAcks => send_to(&self.replication, |to| to.do_send(RequestAcks)),

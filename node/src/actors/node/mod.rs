@@ -178,12 +178,12 @@ impl NodeActor {
         let (node, gates) = (self.node.clone(), self.all_gates.clone());
         let (handshakes, detector) = (self.handshakes(me), self.detector.clone());
         let membership = self.membership.take();
-        let relays = self.addresses.relays.clone();
+        let carriers = self.addresses.carriers.clone();
         let parent = me.clone().recipient();
         let arbiter = Arbiter::new();
         let actor = ConfigActor::start_in_arbiter(&arbiter.handle(), move |_| {
             ConfigActor::new(
-                node, gates, handshakes, detector, relays, membership, parent,
+                node, gates, handshakes, detector, carriers, membership, parent,
             )
         });
         register(&self.addresses.config, &actor);

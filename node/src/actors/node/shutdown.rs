@@ -31,11 +31,11 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
 const GRAPHS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between checks of lagging replicas.
 const CATCH_UP_POLL: Duration = Duration::from_millis(10);
-/// Time for clients whose writes were paused by the handover to receive their redirect before they are disconnected.
+/// Time for clients whose writes were paused by the switchover to receive their redirect before they are disconnected.
 const REDIRECT_GRACE: Duration = Duration::from_millis(100);
 /// How long a replica waits for its removal from the in-sync set.
 const LEAVE_IN_SYNC_TIMEOUT: Duration = Duration::from_secs(1);
-/// The options that skip the handover and the wait for replicas.
+/// The options that skip the switchover and the wait for replicas.
 const IMMEDIATE: ShutdownOptions = ShutdownOptions::NOW.union(ShutdownOptions::FORCE);
 
 impl NodeActor {

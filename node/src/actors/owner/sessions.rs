@@ -50,7 +50,7 @@ pub(super) struct Sessions {
     signals: mpsc::UnboundedReceiver<(AttachmentId, Signal)>,
     waker: Waker,
     /// The shard and the acknowledgement epoch that the sessions belong to.
-    tenure: Option<(ShardId, u64)>,
+    acting_primary: Option<(ShardId, u64)>,
     /// The journal offset at the end of the last turn.
     offset: u64,
     /// The attachments with a long request, each with a journal offset before its batch.
@@ -134,7 +134,7 @@ impl Sessions {
             signaller,
             signals,
             waker: Waker::noop().clone(),
-            tenure: None,
+            acting_primary: None,
             running: BTreeMap::new(),
             dropped: BTreeMap::new(),
             reported: None,
@@ -155,7 +155,7 @@ impl Sessions {
         }
         self.waker.clone_from(task.waker());
         self.release();
-        let served = self.check_tenure();
+        let served = self.check_acting_primary();
         if let Poll::Ready(Some((attachment, signal))) = self.signals.poll_recv(task) {
             self.on_signal(attachment, signal);
             // The waker is registered only while the queue is empty.
@@ -194,12 +194,12 @@ impl Sessions {
     }
 
     /// Drops the sessions if the node has stopped acting as their primary. Returns its shard and epoch if it is one.
-    fn check_tenure(&mut self) -> Option<(ShardId, u64)> {
+    fn check_acting_primary(&mut self) -> Option<(ShardId, u64)> {
         let ((served, ack_epoch), _) = self
             .engine
             .in_batch(|engine| (engine.core.served_shard(), engine.core.ack_epoch()));
-        let tenure = served.map(|(shard, _)| (shard, ack_epoch));
-        if std::mem::replace(&mut self.tenure, tenure) != tenure {
+        let acting_primary = served.map(|(shard, _)| (shard, ack_epoch));
+        if std::mem::replace(&mut self.acting_primary, acting_primary) != acting_primary {
             // A node that is still the primary has given up on its replicas.
             self.drop_all(Some(Obstacle::Replicas));
             self.offset = self.offset.min(self.node.journal.offset());
@@ -285,7 +285,7 @@ impl Sessions {
         if self.is_remote && !self.node.params().standby_tls {
             attach.identity.tls.iter_mut().for_each(Vec::clear);
         }
-        if self.tenure.is_none() || self.sessions.contains_key(&attachment) {
+        if self.acting_primary.is_none() || self.sessions.contains_key(&attachment) {
             return self.drop_session(attachment, None);
         }
         let mailbox = Box::new(Signaller(attachment, self.signaller.clone()));

@@ -1,5 +1,12 @@
 //! The order of snapshots and the life of the AOF, as a pure state machine. Each event is a method, which receives the
 //! facts that it needs. `Persistence::step` carries out the effects, in order.
+//!
+//! **States.** The AOF is in one [`AofState`], and may be suspended or await a replacement. Independently of that, a snapshot is
+//! [`Running`] or not.
+//!
+//! **Invariants.** At most one snapshot runs. Every change of the AOF's state is followed by [`Effect::PublishAof`].
+//!
+//! **Calls.** [`Effect::Start`] leads to `started`, and the end of that snapshot to `written`. Each `suspend` is matched by a `resume`.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;

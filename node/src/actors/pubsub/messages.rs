@@ -2,7 +2,7 @@
 
 use actix::{Message, Recipient};
 use almandine_cluster::frame::Publish;
-use almandine_engine::cluster::relay::Reservation;
+use almandine_engine::cluster::publish_queue::Reservation;
 
 /// Clients of this node have published these messages. The `Reservation` counts them toward the queue limit. Sent by
 /// the command thread.

@@ -25,7 +25,7 @@ use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::Kind;
 use almandine_cluster::view::Direction;
 use almandine_engine::cluster::Cluster;
-use almandine_engine::cluster::relay::is_gap_notice;
+use almandine_engine::cluster::publish_queue::is_gap_notice;
 use almandine_engine::node::Node;
 use tracing::debug;
 
@@ -35,7 +35,7 @@ use super::bus::channel::{Bus, Incoming};
 use super::exit_guard::ExitGuard;
 use crate::actors::task::{self, AbortOnDrop};
 
-/// Relays pub/sub messages between nodes.
+/// Carriers pub/sub messages between nodes.
 pub struct PubSubActor {
     links: Rc<Links>,
     /// A queue lives as long as its sender task.

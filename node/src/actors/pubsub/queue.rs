@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use almandine_cluster::id::NodeId;
 use almandine_cluster::view::Direction;
-use almandine_engine::cluster::relay::{Reservation, gap_notice};
+use almandine_engine::cluster::publish_queue::{Reservation, gap_notice};
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
@@ -135,7 +135,7 @@ impl Queue {
     /// Only the endpoint promises its subscribers every message, so only its deployments keep trying to deliver this.
     fn report_gap(&self, state: &mut State) {
         if self.links.node.params().has_endpoint()
-            && self.links.cluster().relay.can_leave_gap()
+            && self.links.cluster().publish_queue.can_leave_gap()
             && !state.batches.back().is_some_and(|last| last.is_gap)
             && self.target().is_some()
         {
@@ -155,7 +155,7 @@ impl Queue {
         *state.outage.get_or_insert(0) += count;
         self.links
             .cluster()
-            .relay
+            .publish_queue
             .dropped
             .fetch_add(count, Ordering::Relaxed);
     }

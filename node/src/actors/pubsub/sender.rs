@@ -97,7 +97,7 @@ async fn write(writer: &mut Writer, frame: Vec<u8>, queue: &Queue) -> io::Result
             Ok(written) => break written?,
             // The queues of all peers together have reached the size at which publishers wait, so drop this one's
             // messages.
-            Err(_) if queue.links.cluster().relay.is_full() => {
+            Err(_) if queue.links.cluster().publish_queue.is_full() => {
                 queue.fail(0, &"it has stopped reading")
             }
             Err(_) => {}

@@ -10,7 +10,7 @@ use almandine_cluster::site::parse_users;
 use almandine_cluster::topology::{SettingKind, Site};
 use almandine_engine::commands::table;
 use almandine_engine::node::Node;
-use almandine_journal::replication::demands;
+use almandine_journal::replication::requirements;
 use almandine_protocol::{Value, info_field};
 
 use super::site::Answer;
@@ -54,7 +54,7 @@ pub(super) async fn ask(client: &mut Client, node: &Node, site: &Site) -> io::Re
         clients: (number("connected_clients"), params.maxclients as u64),
         indexes: number("search_number_of_indexes"),
         users,
-        ..demands::configured(&params)
+        ..requirements::configured(&params)
     };
     Ok(Answer {
         capabilities: Some(capabilities),

@@ -9,6 +9,8 @@
 //!           ◀────ACK───                                                                        ◀────ACK───
 //! ```
 //!
+//! `upstream` runs on a replica, and `downstream` on the node that it replicates from.
+//!
 //! A replica link has no queue: it pulls from the journal as fast as its socket accepts data.
 //!
 //! The links share the command thread so that a write crosses no thread between a client's socket and a replica's keys.
@@ -16,12 +18,12 @@
 
 mod compression;
 mod disk;
+mod downstream;
 mod key_states;
 pub mod messages;
 mod migrate_command;
 mod mismatch_file;
-mod primary;
-mod replica;
+mod upstream;
 mod volume;
 
 use std::collections::BTreeMap;
@@ -39,16 +41,16 @@ use almandine_resources::moment::steady_ms;
 use tokio::sync::Notify;
 use tracing::{error, info};
 
+use self::downstream::{Disconnect, ReplicaLinkActor};
 use self::messages::{
     AnnounceShutdown, FailOver, MoveKeys, ReplicationIdChanged, RequestAcks, RoleChanged,
     VerificationChanged,
 };
 use self::migrate_command::ConnectionPool;
-pub(super) use self::primary::rehearsal::{
+pub(super) use self::upstream::rehearsal::{
     Users, rehearse_link, rehearse_source, rehearse_standalone,
 };
-use self::primary::{PrimaryLinkActor, Stop};
-use self::replica::{Disconnect, ReplicaLinkActor};
+use self::upstream::{PrimaryLinkActor, Stop};
 use super::exit_guard::{Child, ChildExited, Exit, ExitGuard};
 use super::failure_detector::DetectorAddress;
 use super::handshake::Handshakes;

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use actix::{Actor, AsyncContext, Context, Handler, Recipient};
 use almandine_cluster::frame::Publish;
-use almandine_engine::cluster::relay::gap_notice;
+use almandine_engine::cluster::publish_queue::gap_notice;
 use almandine_engine::node::Node;
 use almandine_journal::journal::{ReplyStatus, WriteBarrier};
 
@@ -79,14 +79,17 @@ impl Waiting {
         let mut messages = Vec::from_iter(std::iter::from_fn(|| self.broadcasts.pop(status)));
         if std::mem::take(&mut self.broadcasts.has_gap)
             && node.params().has_endpoint()
-            && (node.cluster.as_ref()).is_some_and(|it| it.relay.can_leave_gap())
+            && (node.cluster.as_ref()).is_some_and(|it| it.publish_queue.can_leave_gap())
         {
             messages.insert(0, gap_notice());
         }
         node.broadcast(messages);
         let count = std::mem::take(&mut self.broadcasts.discarded);
         if let Some(cluster) = node.cluster.as_ref().filter(|_| count > 0) {
-            cluster.relay.dropped.fetch_add(count, Ordering::Relaxed);
+            cluster
+                .publish_queue
+                .dropped
+                .fetch_add(count, Ordering::Relaxed);
             tracing::info!(
                 count,
                 "Dropped pub/sub messages that followed unconfirmed writes"
@@ -152,7 +155,10 @@ pub fn broadcast(node: &Node, barrier: Option<WriteBarrier>, messages: Vec<Publi
                 .as_ref()
                 .filter(|_| waiting.broadcasts.is_overflowing)
             {
-                cluster.relay.dropped.fetch_add(1, Ordering::Relaxed);
+                cluster
+                    .publish_queue
+                    .dropped
+                    .fetch_add(1, Ordering::Relaxed);
             }
         }
         waiting.has_waiters.set(true);

@@ -376,7 +376,7 @@ pub struct ChangeRole(pub RoleMessage);
 #[rtype(result = "()")]
 pub struct PauseWrites {
     /// Identifies the pause in the reply.
-    pub round: SeqNo,
+    pub attempt: SeqNo,
     /// See [`steady_ms`](almandine_resources::moment::steady_ms).
     pub until_ms: i64,
     pub reply_to: Recipient<WritesPaused>,
@@ -407,7 +407,7 @@ pub struct BatchReply(pub RemoteBatch);
 #[rtype(result = "()")]
 pub struct WritesPaused {
     /// The `round` of the request.
-    pub round: SeqNo,
+    pub attempt: SeqNo,
     /// The journal offset at which writes are paused.
     pub offset: u64,
 }

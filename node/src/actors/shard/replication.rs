@@ -289,7 +289,7 @@ impl Handler<PauseWrites> for ShardActor {
             return;
         }
         pause.reply_to.do_send(WritesPaused {
-            round: pause.round,
+            attempt: pause.attempt,
             offset: self.node.journal.offset(),
         });
     }

@@ -5,7 +5,7 @@ use std::io;
 
 use almandine_cluster::nodes_conf::{self, ParsedFile};
 use almandine_cluster::site::foreign::{self, Fence, Imports};
-use almandine_cluster::site::{Mismatch, Sample, Sighting};
+use almandine_cluster::site::{Mismatch, PollResult, Sample};
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::{ExternalPrimary, PeerKind, Site};
 use almandine_protocol::{Value, info_field};
@@ -17,7 +17,7 @@ const INFO: &[&[u8]] = &[b"INFO", b"replication"];
 
 /// Why a node is asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Duty {
+pub(super) enum PollTarget {
     /// It should be the counterpart's primary.
     Primary,
     Other,
@@ -75,8 +75,8 @@ pub(super) async fn identify(client: &mut Client, is_sharded: bool) -> io::Resul
 pub(super) async fn read_server(
     client: &mut Client,
     site: &Site,
-    (to, duty): (&ExternalPrimary, Duty),
-    sighting: &mut Sighting,
+    (to, poll_target): (&ExternalPrimary, PollTarget),
+    poll_result: &mut PollResult,
 ) -> io::Result<()> {
     let (info, slots, imports) = if site.peer == PeerKind::Cluster {
         // The offset comes last, so that it covers the imports which the other replies show.
@@ -84,14 +84,14 @@ pub(super) async fn read_server(
             .pipeline([&[b"CLUSTER", b"NODES"], &[b"INFO", b"commandstats"], INFO])
             .await?;
         let (info, stats) = (text(info)?, text(stats)?);
-        let (slots, config_epoch) = read_nodes(&text(nodes)?, site, to, sighting)?;
+        let (slots, config_epoch) = read_nodes(&text(nodes)?, site, to, poll_result)?;
         let imports = Imports::new(config_epoch, |name| {
             info_field(&stats, name).or_else(|| info_field(&info, name))
         });
         (info, slots, Some(imports))
     } else {
         let [server, info] = client.pipeline([&[b"INFO", b"server"], INFO]).await?;
-        sighting.is_stopping |= text(server)?.contains("shutdown_in_milliseconds:");
+        poll_result.is_stopping |= text(server)?.contains("shutdown_in_milliseconds:");
         (text(info)?, SlotSet::full(), None)
     };
     let position = foreign::position(|name| info_field(&info, name));
@@ -99,10 +99,10 @@ pub(super) async fn read_server(
         position
             .as_ref()
             .ok_or_else(|| io::Error::other("it is a replica"))?;
-        sighting.shards = Some(vec![foreign::single_shard(to.clone(), Vec::new())]);
+        poll_result.shards = Some(vec![foreign::single_shard(to.clone(), Vec::new())]);
     }
-    if duty == Duty::Primary {
-        sighting.sample = position.map(|(history, offset)| Sample {
+    if poll_target == PollTarget::Primary {
+        poll_result.sample = position.map(|(history, offset)| Sample {
             history,
             offset,
             slots,
@@ -117,7 +117,7 @@ fn read_nodes(
     nodes: &str,
     site: &Site,
     from: &ExternalPrimary,
-    sighting: &mut Sighting,
+    poll_result: &mut PollResult,
 ) -> io::Result<(SlotSet, u64)> {
     let ParsedFile::Foreign(conf) = nodes_conf::read(nodes).map_err(io::Error::other)? else {
         return Err(unexpected());
@@ -125,7 +125,7 @@ fn read_nodes(
     if foreign::is_in_minority(nodes) {
         return Err(io::Error::other("it is cut off from most of its cluster"));
     }
-    foreign::read_cluster(site, &conf, &from.host, sighting).map_err(mismatch)?;
+    foreign::read_cluster(site, &conf, &from.host, poll_result).map_err(mismatch)?;
     let own = &conf.nodes[&conf.myself];
     let migrating = own.migrating.keys().copied().collect();
     Ok((own.slots.without(&migrating), own.epoch))
@@ -143,7 +143,7 @@ pub(super) async fn read_users(client: &mut Client) -> io::Result<Vec<Vec<u8>>> 
 pub(super) async fn read_sentinel(
     client: &mut Client,
     name: &str,
-    sighting: &mut Sighting,
+    poll_result: &mut PollResult,
 ) -> io::Result<()> {
     let requests =
         ["MASTER", "REPLICAS", "SENTINELS"].map(|what| ["SENTINEL", what, name].map(str::as_bytes));
@@ -162,9 +162,9 @@ pub(super) async fn read_sentinel(
         .filter_map(instance)
         .collect();
     let sentinels = elements(sentinels)?.into_iter().filter_map(instance);
-    sighting.kind = Some(PeerKind::Sentinel(name.to_owned()));
-    sighting.sentinels = sentinels.map(|(address, _)| address).collect();
-    sighting.shards = Some(vec![foreign::single_shard(primary, replicas)]);
+    poll_result.kind = Some(PeerKind::Sentinel(name.to_owned()));
+    poll_result.sentinels = sentinels.map(|(address, _)| address).collect();
+    poll_result.shards = Some(vec![foreign::single_shard(primary, replicas)]);
     Ok(())
 }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use actix::{Actor, AsyncContext, Context, Handler, Message, WrapFuture};
 use almandine_cluster::planted::Bug;
-use almandine_cluster::site::{Coordinator, Local, Sighting, SiteStatus};
+use almandine_cluster::site::{Coordinator, Local, PollResult, SiteStatus};
 use almandine_cluster::topology::{Site, SiteCause, SiteRole, SwitchStage};
 use almandine_cluster::view::Verdict;
 use almandine_engine::clients::pause::{PauseScope, Purpose};
@@ -208,7 +208,7 @@ impl Pairing<'_> {
         }
     }
 
-    fn decide(&mut self, polled: &ClusterView, site: &Site, poll: Result<&Sighting, &str>) {
+    fn decide(&mut self, polled: &ClusterView, site: &Site, poll: Result<&PollResult, &str>) {
         let node = self.node;
         // The engine's own view, because its writes stop when it applies one.
         let settle =
@@ -224,7 +224,9 @@ impl Pairing<'_> {
         if subject(&view) != subject(polled) {
             return;
         }
-        let report = poll.ok().and_then(|sighting| sighting.report.as_ref());
+        let report = poll
+            .ok()
+            .and_then(|poll_result| poll_result.report.as_ref());
         let peer = report.and_then(|report| report.site.as_ref());
         if peer.is_some_and(|peer| peer.epoch > site.epoch && peer.role == SiteRole::Active) {
             pause_if_active(node);
@@ -278,11 +280,11 @@ impl Pairing<'_> {
     }
 }
 
-fn lacks_slots(view: &ClusterView, poll: &Result<Sighting, String>) -> bool {
+fn lacks_slots(view: &ClusterView, poll: &Result<PollResult, String>) -> bool {
     let sample = poll
         .as_ref()
         .ok()
-        .and_then(|sighting| sighting.sample.as_ref());
+        .and_then(|poll_result| poll_result.sample.as_ref());
     let both = sample.zip(view.shard_id());
     both.is_some_and(|(sample, shard)| {
         !sample

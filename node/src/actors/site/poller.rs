@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use almandine_cluster::site::foreign::Fence;
-use almandine_cluster::site::{Mismatch, Report, Sighting};
+use almandine_cluster::site::{Mismatch, PollResult, Report};
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::topology::{ExternalPrimary, PeerKind, PeerNode, Site};
 use almandine_engine::cluster::{ClusterView, DrainState};
@@ -14,7 +14,7 @@ use almandine_protocol::Value;
 use tokio::time::timeout;
 use tracing::warn;
 
-use super::foreign::{self, Duty};
+use super::foreign::{self, PollTarget};
 use crate::actors::handshake::Handshakes;
 use crate::actors::site_link::{self, Client, LOGIN_ADVICE, accept};
 
@@ -67,7 +67,7 @@ impl<'a> Poller<'a> {
         &mut self,
         view: &ClusterView,
         site: &Site,
-    ) -> Result<Sighting, String> {
+    ) -> Result<PollResult, String> {
         self.idle = std::mem::take(&mut self.used);
         let counterpart = view
             .shard_id()
@@ -76,17 +76,17 @@ impl<'a> Poller<'a> {
         if site.peer.is_foreign() && is_acting && !counterpart.is_empty() {
             self.update_fence(view, site, counterpart).await;
         }
-        let mut sighting = Sighting {
+        let mut poll_result = PollResult {
             at_ms: self.node.uptime_ms(),
             claim_version: site.next_claim_version(),
             fence: self.fence.clone(),
-            ..Sighting::default()
+            ..PollResult::default()
         };
         let primary = counterpart.first().map(|node| &node.address);
         let mut result = Err("no address is known".to_owned());
         if let Some(primary) = primary {
             result = self
-                .ask(view, site, (primary, Duty::Primary), &mut sighting)
+                .ask(view, site, (primary, PollTarget::Primary), &mut poll_result)
                 .await;
         }
         let others: Vec<&ExternalPrimary> = match site.peer {
@@ -96,51 +96,51 @@ impl<'a> Poller<'a> {
                 .filter(|&address| Some(address) != primary)
                 .collect(),
         };
-        if sighting.shards.is_none() && !others.is_empty() {
+        if poll_result.shards.is_none() && !others.is_empty() {
             let other = others[self.turn % others.len()];
             result = result.or(self
-                .ask(view, site, (other, Duty::Other), &mut sighting)
+                .ask(view, site, (other, PollTarget::Other), &mut poll_result)
                 .await);
-            self.turn += usize::from(sighting.shards.is_none());
+            self.turn += usize::from(poll_result.shards.is_none());
         }
-        if sighting.shards.is_some() {
-            self.idle_nodes.clone_from(&sighting.idle_nodes);
+        if poll_result.shards.is_some() {
+            self.idle_nodes.clone_from(&poll_result.idle_nodes);
         }
-        result.map(|()| sighting)
+        result.map(|()| poll_result)
     }
 
     async fn ask(
         &mut self,
         view: &ClusterView,
         site: &Site,
-        (to, duty): (&ExternalPrimary, Duty),
-        sighting: &mut Sighting,
+        (to, poll_target): (&ExternalPrimary, PollTarget),
+        poll_result: &mut PollResult,
     ) -> Result<(), String> {
         let node = self.node;
         let params = node.params();
-        if let (PeerKind::Sentinel(name), Duty::Other) = (&site.peer, duty) {
-            return self.ask_sentinel(to, name, sighting).await;
+        if let (PeerKind::Sentinel(name), PollTarget::Other) = (&site.peer, poll_target) {
+            return self.ask_sentinel(to, name, poll_result).await;
         }
         // Each node of Redis has its own users. Those of the first slot's owner count, and are copied before that slot.
         let has_first = |slots: &SlotSet| Slot::all().take(1).all(|first| slots.contains(first));
         let are_users_due = site.peer.is_foreign()
-            && duty == Duty::Primary
+            && poll_target == PollTarget::Primary
             && node.is_acting_primary(view)
-            && (sighting.at_ms >= self.users_due_ms
+            && (poll_result.at_ms >= self.users_due_ms
                 || site.switch.is_running()
                 || !has_first(&site.synced_slots()));
         if are_users_due {
-            self.users_due_ms = sighting.at_ms + USERS_INTERVAL_MS;
+            self.users_due_ms = poll_result.at_ms + USERS_INTERVAL_MS;
         }
         let awaits_settings = site.is_standby()
             && site.copied_revision.is_none()
             && matches!(site.peer, PeerKind::Almandine(_));
         let read = async |client: &mut Client| {
             if site.peer.is_foreign() {
-                foreign::read_server(client, site, (to, duty), sighting).await?;
-                let sample = sighting.sample.as_ref();
+                foreign::read_server(client, site, (to, poll_target), poll_result).await?;
+                let sample = poll_result.sample.as_ref();
                 if are_users_due && sample.is_some_and(|sample| has_first(&sample.slots)) {
-                    sighting.users = Some(foreign::read_users(client).await?);
+                    poll_result.users = Some(foreign::read_users(client).await?);
                 }
                 return Ok(());
             }
@@ -149,7 +149,7 @@ impl<'a> Poller<'a> {
                 .pipeline([&[b"CLUSTER", b"SITELINK", b"REPORT", &own]])
                 .await?;
             if site.peer == PeerKind::Unknown && is_foreign_reply(client, &reply).await {
-                sighting.kind = Some(foreign::identify(client, node.mode().is_cluster()).await?);
+                poll_result.kind = Some(foreign::identify(client, node.mode().is_cluster()).await?);
                 return Ok(());
             }
             let report = accept(reply)?
@@ -159,7 +159,7 @@ impl<'a> Poller<'a> {
             report
                 .check(&view.topology, node.mode().is_cluster())
                 .map_err(mismatch)?;
-            report.into_sighting(site, view.counterpart(), sighting);
+            report.into_sighting(site, view.counterpart(), poll_result);
             Ok(())
         };
         let limit = if awaits_settings {
@@ -175,7 +175,7 @@ impl<'a> Poller<'a> {
         &mut self,
         to: &ExternalPrimary,
         name: &str,
-        sighting: &mut Sighting,
+        poll_result: &mut PollResult,
     ) -> Result<(), String> {
         let (node, params) = (self.node, self.node.params());
         let login = site_link::auth(
@@ -184,7 +184,7 @@ impl<'a> Poller<'a> {
         );
         let read = async |client: &mut Client| match node.mode().is_cluster() {
             true => Err(mismatch(Mismatch::Mode)),
-            false => foreign::read_sentinel(client, name, sighting).await,
+            false => foreign::read_sentinel(client, name, poll_result).await,
         };
         let advice = "(check standby-sentinel-user and standby-sentinel-password)";
         let result = self.exchange(to, &login, TIMEOUT, read).await;

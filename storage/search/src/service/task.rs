@@ -63,14 +63,11 @@ impl Task {
 
 impl Job {
     fn check(&self) -> Result<()> {
-        let (index, grace) = (
-            self.index.borrow(),
-            if self.shards.is_some() {
-                2 * GRACE
-            } else {
-                Duration::ZERO
-            },
-        );
+        let index = self.index.borrow();
+        let grace = match self.shards {
+            Some(_) => 2 * GRACE,
+            None => Duration::ZERO,
+        };
         let is_building = index.is_scanning() && index.ready_fields() < self.needed_fields();
         if (index.has_failed() && self.operation != Operation::Info)
             || (is_building && self.space.host.lacks_memory.get())

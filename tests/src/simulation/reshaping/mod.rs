@@ -237,7 +237,7 @@ fn disturb_finish(world: &mut World, rng: &mut Rng) -> Result<bool, String> {
 
 fn hand_over(world: &mut World, host: usize) {
     let client = world.next_client();
-    world.notify_failover(host, failover::Event::RequestHandover { client });
+    world.notify_failover(host, failover::Event::RequestSwitchover { client });
 }
 
 fn disturb(world: &mut World, rng: &mut Rng) {

@@ -249,7 +249,7 @@ impl World {
             Effect::Propose(change) => {
                 // These checks assume that only clients extend a log, and that only promotions raise an epoch.
                 if self.service.keyspace.is_none() {
-                    self.check_handover(host, &change)?;
+                    self.check_switchover(host, &change)?;
                     self.check_eligible(host, &change)?;
                 }
                 self.record_proposal(host, &change);
@@ -258,9 +258,9 @@ impl World {
                 }
                 return self.drive(host, Input::Detector(Effect::Propose(change)));
             }
-            Effect::PauseWrites { round, until_ms } => {
+            Effect::PauseWrites { attempt, until_ms } => {
                 runtime.paused_until = Some(until_ms);
-                let paused = DetectorInput::WritesPaused(round, runtime.data.log.len() as u64);
+                let paused = DetectorInput::WritesPaused(attempt, runtime.data.log.len() as u64);
                 runtime.inbox.push_back(paused);
             }
             Effect::ShutdownReady(ShutdownOutcome::Replaced(_)) => self.crash(host, 1_000),

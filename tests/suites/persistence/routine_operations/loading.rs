@@ -9,7 +9,9 @@ use almandine_probe::free_port;
 use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, wait_for};
 use almandine_tests::resp::Client;
 
-use crate::persistence::routine_operations::{TIMEOUT, error, field, keys, ok, wait_for_aof, wait_for_backup_state, wait_for_field};
+use crate::persistence::routine_operations::{
+    TIMEOUT, error, field, keys, ok, wait_for_aof, wait_for_backup_state, wait_for_field,
+};
 
 /// Enough keys that loading takes many time slices, between which clients are served.
 const KEYS: i64 = 400_000;

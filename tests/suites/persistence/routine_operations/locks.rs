@@ -74,7 +74,11 @@ fn a_running_node_cannot_start_writing_the_files_of_another() {
     error(&mut client, "SAVE");
     error(&mut client, "DEBUG RELOAD");
     ok(&mut client, "BGREWRITEAOF");
-    crate::persistence::routine_operations::wait_for_field(&mut client, "aof_last_bgrewrite_status", "err");
+    crate::persistence::routine_operations::wait_for_field(
+        &mut client,
+        "aof_last_bgrewrite_status",
+        "err",
+    );
     for appendonly in ["yes", "no"] {
         owner.restart(&["--appendonly", appendonly]);
         assert_eq!(keys(&owner), 1);

@@ -92,8 +92,8 @@ fn the_former_primary_stays_out_once_its_successor_has_served() {
     fixture.is_linked[1] = false;
     fixture.run(5000);
     for voter in [1, 2] {
-        let round = fixture.failover.local.seq().number;
-        fixture.failover.lease.record_grant(node(voter), round);
+        let cycle = fixture.failover.local.seq().number;
+        fixture.failover.lease.record_grant(node(voter), cycle);
     }
     fixture.tick();
     assert!(fixture.failover.lease.is_valid(fixture.now));

@@ -13,7 +13,7 @@
 use std::net::IpAddr;
 
 use almandine_catalog::CommandError;
-use almandine_cluster::failover::HandoverState;
+use almandine_cluster::failover::SwitchoverState;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{Change, ExternalPrimary, Site, SiteRefusal, Topology};
 use almandine_journal::replication::{Plan, SourceGroup};
@@ -38,7 +38,7 @@ pub(super) fn replicaof(call: &mut NodeCall<'_>, target: Option<ExternalPrimary>
     let in_switchover = call
         .services
         .cluster()
-        .is_some_and(|it| it.detector.get().switchover_state != HandoverState::Idle);
+        .is_some_and(|it| it.detector.get().switchover_state != SwitchoverState::Idle);
     match (topology.is_primary(node), target) {
         // After promoting a node, failover tools send `REPLICAOF <new primary>` to all other nodes. Accept it as a
         // no-op, even during the switchover, when this node may not know the new primary yet.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use almandine_acl::member;
 use almandine_catalog::CommandError;
 use almandine_cluster::health::UserLogins;
-use almandine_journal::replication::demands::Demands;
+use almandine_journal::replication::requirements::ReplicaRequirements;
 
 use crate::commands::{CommandResult, NodeCall};
 
@@ -37,7 +37,7 @@ pub(super) fn answer(call: &mut NodeCall<'_>) -> CommandResult {
         true => call.reply.bulk(&own.encode()),
         false => call
             .reply
-            .simple(&Demands::new(call.params, &own).to_string()),
+            .simple(&ReplicaRequirements::new(call.params, &own).to_string()),
     }
     Ok(())
 }

@@ -26,7 +26,7 @@ pub(super) use self::rules::check_forwarded;
 use self::run::Run;
 use super::{Core, Engine, Requests, Stop};
 use crate::clients::session::Session;
-use crate::cluster::relay::gap_notice;
+use crate::cluster::publish_queue::gap_notice;
 use crate::commands::{Command, table};
 use crate::node::Node;
 
@@ -321,7 +321,10 @@ fn report_replayed_messages(core: &mut Core, requests: Requests<'_>) {
     };
     let view = core.cluster.cluster_mode_view();
     if view.is_some_and(|it| !it.journals_messages()) && (0..requests.len()).any(may_publish) {
-        core.node.cluster.iter().for_each(|it| it.relay.delegate());
+        core.node
+            .cluster
+            .iter()
+            .for_each(|it| it.publish_queue.delegate());
         core.registries.outgoing.broadcast(gap_notice());
     }
 }

@@ -24,7 +24,7 @@ use crate::clients::session::Session;
 use crate::cluster::ClusterView;
 use crate::cluster::databases::{require_open, require_recorded, slot_of};
 use crate::cluster::errors::redirection_error;
-use crate::cluster::relay::is_gap_notice;
+use crate::cluster::publish_queue::is_gap_notice;
 use crate::commands::pubsub::is_relayed_elsewhere;
 use crate::commands::{Command, table};
 

@@ -24,7 +24,7 @@ use crate::scripting::kept::ScriptCursor;
 const STEP_BYTES: usize = 192 << 10;
 /// The parts of frozen values that a step spills while memory is short.
 const SPILLS_PER_STEP: usize = 16;
-/// Writes to the moving slots wait while this many bytes of changes are unsent. Each round of catching up halves the
+/// Writes to the moving slots wait while this many bytes of changes are unsent. Each pass of catching up halves the
 /// limit, so that writers that are faster than the link cannot prolong the final pause.
 const BACKLOG_MAX: usize = 4 << 20;
 const BACKLOG_MIN: usize = 32 << 10;
@@ -34,7 +34,7 @@ const BACKLOG_MIN: usize = 32 << 10;
 pub enum ExportStage {
     /// Keys and changes are being sent.
     Copying,
-    /// All keys are sent and only changes remain. Counts the rounds after which the target was still too far behind for
+    /// All keys are sent and only changes remain. Counts the passes after which the target was still too far behind for
     /// writes to be paused.
     CatchingUp(u32),
     /// Writes to the slots wait.
@@ -75,12 +75,12 @@ pub(super) struct Export {
 
 impl Export {
     pub(super) fn is_backlog_full(&self) -> bool {
-        let rounds = match self.stage {
-            ExportStage::CatchingUp(rounds) => rounds,
+        let passes = match self.stage {
+            ExportStage::CatchingUp(passes) => passes,
             _ => 0,
         };
         self.backlog.len() + self.keys.newly_queued()
-            > BACKLOG_MAX.unbounded_shr(rounds).max(BACKLOG_MIN)
+            > BACKLOG_MAX.unbounded_shr(passes).max(BACKLOG_MIN)
     }
 
     /// Adds the relevant ones of the journalled `writes` to the backlog. Returns `None` if they cannot be decoded.

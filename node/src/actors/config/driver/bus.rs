@@ -189,7 +189,10 @@ impl ClusterDriver {
                         if let Some(shard) = &self.shard
                             && shard.try_send(Published(vec![publish])).is_err()
                         {
-                            self.shared().relay.dropped.fetch_add(1, Ordering::Relaxed);
+                            self.shared()
+                                .publish_queue
+                                .dropped
+                                .fetch_add(1, Ordering::Relaxed);
                         }
                     }
                     _ => self.drive(Input::Received(frame, observed_ip)),

@@ -1,4 +1,4 @@
-//! Relays reachability, failover proposals and client requests between the cluster state machine and the failure
+//! Carriers reachability, failover proposals and client requests between the cluster state machine and the failure
 //! detector.
 
 use almandine_cluster::driver::{DetectorInput, Input};
@@ -29,15 +29,20 @@ impl ClusterDriver {
             effect,
             Effect::Verdicts(_) | Effect::Authority(_) | Effect::Lagging(_)
         );
-        match &effect {
-            Effect::Reachability { .. }
-            | Effect::Send {
-                message: Message::Ping(_),
-                ..
-            } if !is_voter => {}
-            _ if changes_view && !is_voter => {}
-            Effect::Send { to, message } => self.clock.record_sent(*to, message),
-            _ => self.clock.wake(),
+        let is_suspicion = changes_view
+            || matches!(
+                effect,
+                Effect::Reachability { .. }
+                    | Effect::Send {
+                        message: Message::Ping(_),
+                        ..
+                    }
+            );
+        if is_voter || !is_suspicion {
+            match &effect {
+                Effect::Send { to, message } => self.clock.record_sent(*to, message),
+                _ => self.clock.wake(),
+            }
         }
         if changes_view {
             self.publish();
@@ -52,14 +57,14 @@ impl ClusterDriver {
                 let outcome = outcome.map(|()| Applied::Done);
                 self.carry_out(vec![machine::Effect::Reply { client, outcome }]);
             }
-            Effect::PauseWrites { round, until_ms } => {
+            Effect::PauseWrites { attempt, until_ms } => {
                 let remaining = if Bug::LeakedPause.is_planted() {
                     u64::MAX
                 } else {
                     until_ms.saturating_sub(self.node.uptime_ms())
                 };
                 self.tell_shard(PauseWrites {
-                    round,
+                    attempt,
                     until_ms: steady_ms().saturating_add_unsigned(remaining),
                     reply_to: self.detector.clone().recipient(),
                 });
@@ -75,8 +80,8 @@ impl ClusterDriver {
 
     pub(super) fn fail_over(&self, client: u64, force: Force) {
         self.detect(match force {
-            Force::None => Event::RequestHandover { client },
-            Force::IfDown => Event::RequestHandoverOrForce { client },
+            Force::None => Event::RequestSwitchover { client },
+            Force::IfDown => Event::RequestSwitchoverOrForce { client },
             _ => Event::Forced {
                 client,
                 is_takeover: force == Force::Takeover,

@@ -4,7 +4,7 @@
 //! are closed once the new primary accepts writes, so that they find it when they reconnect.
 
 use almandine_cluster::driver::{DataRole, Input};
-use almandine_cluster::switchover::SwitchoverRequest;
+use almandine_cluster::switchover_offer::SwitchoverRequest;
 use almandine_cluster::topology::Role;
 use almandine_engine::clients::Peer;
 use almandine_resources::moment::now_ms;

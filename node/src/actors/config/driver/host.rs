@@ -103,7 +103,7 @@ impl ClusterDriver {
                 Output::Role { before, role } => self.change_role(before, role),
                 Output::EndStartup => self.tell_shard(EndStartup),
                 Output::PauseWrites => self.tell_shard(PauseWrites {
-                    round: SeqNo::default(),
+                    attempt: SeqNo::default(),
                     until_ms: steady_ms().saturating_add(PAUSE_MS),
                     reply_to: self.me.clone().recipient(),
                 }),

@@ -194,7 +194,7 @@ impl ClusterDriver {
         }
         let wait = self.clock.schedule(self.node.journal.offset());
         self.detect(match self.clock.is_dozing() {
-            true => DetectorEvent::LastTickOfRound,
+            true => DetectorEvent::LastTickOfCycle,
             false => DetectorEvent::Tick,
         });
         wait

@@ -396,7 +396,7 @@ impl Router {
                 attachment.ends_at = None;
             } else if let Some(upstream) = &mut attachment.upstream {
                 let retirement = match is_switch && home == Some(attachment.shard) {
-                    true => Retirement::Handover,
+                    true => Retirement::SiteSwitch,
                     false => Retirement::Abrupt,
                 };
                 upstream.retire(foreign_grace, retirement);
@@ -411,7 +411,7 @@ impl Router {
         }
         former
             .iter()
-            .for_each(|peer| self.links.await_handover(peer));
+            .for_each(|peer| self.links.await_former_primary(peer));
     }
 
     fn sweep(&mut self) {

@@ -7,7 +7,7 @@ use almandine_cluster::health::Capabilities;
 use almandine_cluster::id::NodeId;
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::node::Node;
-use almandine_journal::replication::demands::Demands;
+use almandine_journal::replication::requirements::ReplicaRequirements;
 use almandine_protocol::Value;
 
 use super::connection::Connection;
@@ -104,9 +104,8 @@ async fn ask(
     let text = reply.text().unwrap_or_default();
     let capabilities = match &reply {
         Value::Bulk(bytes) => Capabilities::decode(bytes),
-        Value::Simple(_) => {
-            Demands::parse(&text).map(|it| it.complete(&node.params(), &node.capabilities()))
-        }
+        Value::Simple(_) => ReplicaRequirements::parse(&text)
+            .map(|it| it.complete(&node.params(), &node.capabilities())),
         _ => return Ok(Err(format!("-{}", text.escape_debug()).replace("\\'", "'"))),
     };
     Ok(capabilities.ok_or_else(|| "the reply is not understood".to_owned()))

@@ -68,7 +68,7 @@ impl<'a> Standby<'a> {
     /// Returns how many requests may be applied. If none, [`Standby::run`] must follow.
     pub(super) fn admit(&mut self, requests: Requests<'_>, consumed: u64) -> usize {
         if self.is_handing_over() {
-            self.mirror.on_handover();
+            self.mirror.on_switchover();
             return 0;
         }
         let end = |i: usize| consumed + u64::from(requests.batch.requests[i].end);

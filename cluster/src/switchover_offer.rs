@@ -1,6 +1,5 @@
-//! FAILOVER in a replication group: the primary picks a replica and asks it to run a planned failover. *Switchover*
-//! names this request on the primary; the *handover* (`failover/handover.rs`) is the role change that the replica then
-//! runs.
+//! FAILOVER in a replication group: the primary picks a replica and offers it the role. That replica then runs the
+//! switchover itself (`failover/switchover.rs`).
 //!
 //! ```text
 //!   primary ── Offered, every 200 ms ──▶ replica
@@ -10,7 +9,7 @@
 //!
 //! The extra round trip keeps a replica that was paused from acting on an offer that has since been withdrawn.
 
-use crate::failover::{HANDOVER_TIMEOUT_MS, Now};
+use crate::failover::{Now, SWITCHOVER_TIMEOUT_MS};
 use crate::frame::{Body, SwitchoverStep};
 use crate::id::{NodeId, ShardId};
 use crate::topology::{Change, Shard, Topology};
@@ -41,12 +40,12 @@ impl SwitchoverRequest {
     /// The request for SENTINEL FAILOVER.
     pub const SENTINEL: SwitchoverRequest = SwitchoverRequest::Start {
         to: None,
-        timeout_ms: Some(2 * HANDOVER_TIMEOUT_MS),
+        timeout_ms: Some(2 * SWITCHOVER_TIMEOUT_MS),
         is_forced: false,
     };
 }
 
-/// An input of [`Switchover`].
+/// An input of [`SwitchoverOffer`].
 #[derive(Debug, Clone)]
 pub enum Event {
     /// Time has passed. Lists the reachable, online replicas with their acknowledged offsets.
@@ -58,12 +57,12 @@ pub enum Event {
     /// A `Switchover` frame has arrived.
     Received {
         from: NodeId,
-        round: u64,
+        offer: u64,
         step: SwitchoverStep,
     },
 }
 
-/// An output of [`Switchover`].
+/// An output of [`SwitchoverOffer`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     Send {
@@ -71,7 +70,7 @@ pub enum Effect {
         body: Body,
     },
     /// Start a planned failover to this node.
-    StartHandover,
+    StartSwitchover,
     /// Abort the planned failover, if there is one, for this reason.
     Abort(&'static str),
     /// Propose this forced promotion.
@@ -81,7 +80,7 @@ pub enum Effect {
 /// The primary's side of a switchover.
 #[derive(Debug)]
 struct Attempt {
-    round: u64,
+    offer: u64,
     to: Option<NodeId>,
     has_explicit_target: bool,
     deadline_ms: Option<u64>,
@@ -95,13 +94,13 @@ struct Attempt {
 
 /// Both sides of a switchover.
 #[derive(Debug, Default)]
-pub struct Switchover {
+pub struct SwitchoverOffer {
     attempt: Option<Attempt>,
-    /// The round that this replica has accepted, and when.
+    /// The offer that this replica has accepted, and when.
     accepted: Option<(u64, u64)>,
 }
 
-impl Switchover {
+impl SwitchoverOffer {
     /// Whether this node is a primary that is trying to hand over.
     pub fn is_in_progress(&self) -> bool {
         self.attempt.is_some()
@@ -139,7 +138,7 @@ impl Switchover {
                 is_forced,
             }) => {
                 self.attempt = Some(Attempt {
-                    round: now.unix_ms,
+                    offer: now.unix_ms,
                     to,
                     has_explicit_target: to.is_some(),
                     deadline_ms: timeout_ms.map(|it| now.ms.saturating_add(it)),
@@ -155,9 +154,9 @@ impl Switchover {
                 self.handle(myself, topology, now, Event::Request(request))
             }
             Event::Forwarded => Vec::new(),
-            Event::Received { from, round, step } => {
+            Event::Received { from, offer, step } => {
                 let is_from_primary = from == shard.primary && !is_primary;
-                let effect = self.receive(from, is_from_primary, (round, step), now.ms);
+                let effect = self.receive(from, is_from_primary, (offer, step), now.ms);
                 effect.into_iter().collect()
             }
         }
@@ -201,29 +200,29 @@ impl Switchover {
             return Vec::new();
         }
         attempt.offered_at = Some(now.ms);
-        vec![reply(to, attempt.round, SwitchoverStep::Offered)]
+        vec![reply(to, attempt.offer, SwitchoverStep::Offered)]
     }
 
     fn receive(
         &mut self,
         from: NodeId,
         is_from_primary: bool,
-        (round, step): (u64, SwitchoverStep),
+        (offer, step): (u64, SwitchoverStep),
         now: u64,
     ) -> Option<Effect> {
         match step {
             SwitchoverStep::Offered if is_from_primary => {
-                self.accepted = Some((round, now));
-                Some(reply(from, round, SwitchoverStep::Accepted))
+                self.accepted = Some((offer, now));
+                Some(reply(from, offer, SwitchoverStep::Accepted))
             }
             SwitchoverStep::Accepted => {
                 let attempt = self.attempt.as_ref()?;
-                let is_current = (attempt.round, attempt.to) == (round, Some(from));
-                is_current.then(|| reply(from, round, SwitchoverStep::Confirmed))
+                let is_current = (attempt.offer, attempt.to) == (offer, Some(from));
+                is_current.then(|| reply(from, offer, SwitchoverStep::Confirmed))
             }
             SwitchoverStep::Confirmed if is_from_primary => {
                 let (accepted, at) = self.accepted.take()?;
-                (accepted == round && now < at + CONFIRMATION_MS).then_some(Effect::StartHandover)
+                (accepted == offer && now < at + CONFIRMATION_MS).then_some(Effect::StartSwitchover)
             }
             SwitchoverStep::Offered | SwitchoverStep::Confirmed => None,
         }
@@ -234,6 +233,6 @@ fn send(to: NodeId, body: Body) -> Effect {
     Effect::Send { to, body }
 }
 
-fn reply(to: NodeId, round: u64, step: SwitchoverStep) -> Effect {
-    send(to, Body::Switchover { round, step })
+fn reply(to: NodeId, offer: u64, step: SwitchoverStep) -> Effect {
+    send(to, Body::Switchover { offer, step })
 }

@@ -12,7 +12,7 @@ use almandine_engine::node::Node;
 use almandine_engine::node::alarm::Alarm;
 use almandine_engine::stats::bump;
 use almandine_journal::replication::verification::Probe;
-use almandine_journal::replication::{Reader, Replica, Standing, SyncKind};
+use almandine_journal::replication::{KeyCountStatus, Reader, Replica, SyncKind};
 use almandine_protocol::{Batch, Limits, Parser, number};
 use almandine_resources::buffers::{Account, MemoryCharge};
 use almandine_resources::moment::{now_ms, steady_ms};
@@ -274,23 +274,25 @@ fn handle_ack(link: &Link, args: Args<'_>) -> bool {
     let synced = offset(4).filter(|_| args.is(3, "fack"));
     link.replica
         .set_shutting_down(args.is(args.len() - 1, "leaving"));
-    record_standing(&link.replica, args);
+    record_key_count_status(&link.replica, args);
     link.replica.confirm(acknowledged, synced, steady_ms());
     true
 }
 
-fn record_standing(replica: &Replica, ack: Args<'_>) {
-    let is_named = |standing: &Standing| {
-        let word = standing.word();
+fn record_key_count_status(replica: &Replica, ack: Args<'_>) {
+    let is_named = |key_count_status: &KeyCountStatus| {
+        let word = key_count_status.word();
         word.is_some_and(|word| (3..ack.len()).any(|i| ack.is(i, word)))
     };
-    let named = [Standing::Unproven, Standing::Differing]
+    let named = [KeyCountStatus::Unproven, KeyCountStatus::Differing]
         .into_iter()
         .find(is_named);
-    if named == Some(Standing::Differing) && replica.standing() != Standing::Differing {
+    if named == Some(KeyCountStatus::Differing)
+        && replica.key_count_status() != KeyCountStatus::Differing
+    {
         warn!(replica = %replica.label(), "{}", Alarm::ReplicaMismatch);
     }
-    replica.set_standing(named.unwrap_or(Standing::Accepted));
+    replica.set_key_count_status(named.unwrap_or(KeyCountStatus::Accepted));
 }
 
 /// Checks the replica's timeout and lag.

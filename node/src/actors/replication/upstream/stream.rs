@@ -193,9 +193,9 @@ impl Stream<'_> {
                 requests += batch.requests.len();
             }
             if let Some((_, payload)) = answer {
-                let before = self.prober.standing();
+                let before = self.prober.key_count_status();
                 self.prober.receive(&payload).await?;
-                wants_ack |= self.prober.standing() != before;
+                wants_ack |= self.prober.key_count_status() != before;
             }
             self.connection.consume(used);
         }
@@ -219,7 +219,7 @@ impl Stream<'_> {
         if node.params().appendonly {
             args.extend([b"FACK".as_slice(), synced.as_bytes()]);
         }
-        args.extend(self.prober.standing().word().map(str::as_bytes));
+        args.extend(self.prober.key_count_status().word().map(str::as_bytes));
         if node.is_shutting_down() && node.primary_awaits_acks() {
             // An extension of REPLCONF ACK: announces to the primary that this replica is shutting down.
             args.push(b"LEAVING");

@@ -1,9 +1,9 @@
-//! A handover is CLUSTER FAILOVER without FORCE: the primary pauses writes, and the replica catches up and is promoted.
+//! A switchover is CLUSTER FAILOVER without FORCE: the primary pauses writes, and the replica catches up and is promoted.
 //!
 //! ```text
 //!   replica                                     primary
-//!   Requested{round, epoch} ──────────────────▶ pauses writes
-//!   catches up to the position ◀─────────────── Paused{round, position}
+//!   Requested{attempt, epoch} ──────────────────▶ pauses writes
+//!   catches up to the position ◀─────────────── Paused{attempt, position}
 //!   proposes its promotion ────▶ Raft log ────▶ applies it and becomes a replica
 //! ```
 //!
@@ -11,7 +11,8 @@
 //! promotion is proposed. In a pair, a proposal can outlast the pause; see `restart.rs`.
 
 use super::{
-    Cause, Effect, Failover, HandoverState, LocalView, Message, Position, RETRY_MS, SeqNo, Shutdown,
+    Cause, Effect, Failover, LocalView, Message, Position, RETRY_MS, SeqNo, Shutdown,
+    SwitchoverState,
 };
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
@@ -23,11 +24,11 @@ use crate::view::Verdict;
 pub const TIMEOUT_MS: u64 = 5000;
 /// How much longer than [`TIMEOUT_MS`] the primary stays paused, since a late proposal may still be committed.
 const PAUSE_MARGIN_MS: u64 = 1000;
-/// After a failed handover, requests from the Raft leader are ignored for this many times its duration, because each
+/// After a failed switchover, requests from the Raft leader are ignored for this many times its duration, because each
 /// attempt pauses writes.
 const DRAIN_BACKOFF: u64 = 4;
 
-/// The initiator of a handover.
+/// The initiator of a switchover.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Requester {
     /// A local client, which waits for the result.
@@ -40,15 +41,15 @@ pub(super) enum Requester {
     Planner,
 }
 
-/// The replica's side of a handover.
+/// The replica's side of a switchover.
 #[derive(Debug)]
 struct Request {
     requester: Requester,
-    round: SeqNo,
+    attempt: SeqNo,
     primary: NodeId,
     shard: ShardId,
     epoch: u64,
-    /// The shard's epoch and revision when the handover started. The revision changes with the primary and with the set
+    /// The shard's epoch and revision when the switchover started. The revision changes with the primary and with the set
     /// of replicas that may be promoted.
     first_epoch: u64,
     revision: u64,
@@ -59,18 +60,18 @@ struct Request {
     is_proposed: bool,
 }
 
-/// The primary's side of a handover.
+/// The primary's side of a switchover.
 #[derive(Debug)]
 struct Pause {
     replica: NodeId,
-    round: SeqNo,
+    attempt: SeqNo,
     until: u64,
     position: Option<Position>,
     /// Set while the primary is trying to abort.
     pending_abort: Option<PendingAbort>,
 }
 
-/// The primary's attempt to abort a handover.
+/// The primary's attempt to abort a switchover.
 #[derive(Debug, Default)]
 struct PendingAbort {
     /// The clients waiting for the result.
@@ -78,39 +79,39 @@ struct PendingAbort {
     sent_at: u64,
 }
 
-/// A message of the handover protocol.
+/// A message of the switchover protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum HandoverMessage {
+pub enum SwitchoverMessage {
     /// The replica requests a write pause. `offer` is set if it responds to the primary's offer.
     #[serde(rename = "Asked")]
     Requested {
-        round: SeqNo,
+        attempt: SeqNo,
         epoch: u64,
         offer: Option<SeqNo>,
     },
     /// The primary refuses the request.
-    Declined { round: SeqNo },
+    Declined { attempt: SeqNo },
     /// The primary has paused writes at this position.
-    Paused { round: SeqNo, position: Position },
+    Paused { attempt: SeqNo, position: Position },
     /// The replica has given up, so the primary may resume writes.
     #[serde(rename = "CalledOff")]
-    Cancelled { round: SeqNo },
+    Cancelled { attempt: SeqNo },
     /// The primary is shutting down and offers its role.
     Offered { offer: SeqNo, epoch: u64 },
     /// The primary wants the replica to cancel, unless it has already proposed.
     #[serde(rename = "Recalled")]
-    AbortRequested { round: SeqNo },
+    AbortRequested { attempt: SeqNo },
     /// The Raft leader asks the replica to take over from its draining primary.
     Drain,
 }
 
-/// A node's handover state as a replica.
+/// A node's switchover state as a replica.
 #[derive(Debug, Default)]
-pub(super) struct Handovers {
+pub(super) struct Switchovers {
     request: Option<Request>,
-    /// Number of handovers started.
-    rounds: u64,
-    /// When the Raft leader may start another handover.
+    /// Number of switchovers started.
+    attempts: u64,
+    /// When the Raft leader may start another switchover.
     next_drain_at: u64,
     /// The epoch of the last promotion that this node proposed and then stopped waiting for.
     abandoned_epoch: Option<u64>,
@@ -127,14 +128,14 @@ impl Request {
     }
 }
 
-impl Handovers {
-    /// Returns the cause and start time of the handover if this node has proposed its promotion.
+impl Switchovers {
+    /// Returns the cause and start time of the switchover if this node has proposed its promotion.
     pub(super) fn proposed(&self) -> Option<(Cause, u64)> {
         let request = self.request.as_ref().filter(|request| request.is_proposed);
         request.map(|request| (request.cause(), request.started_at))
     }
 
-    /// Whether the promotion of a handover that has timed out may still be committed.
+    /// Whether the promotion of a switchover that has timed out may still be committed.
     pub(super) fn has_open_proposal(&self, local: &LocalView) -> bool {
         let shard = local
             .shard_and_primary()
@@ -143,18 +144,18 @@ impl Handovers {
     }
 
     /// Returns the state as shown in INFO.
-    pub(super) fn state(&self, pause: &WritePause) -> HandoverState {
+    pub(super) fn state(&self, pause: &WritePause) -> SwitchoverState {
         match (&self.request, &pause.active) {
-            (Some(request), _) if request.is_proposed => HandoverState::InProgress,
-            (None, None) => HandoverState::Idle,
-            _ => HandoverState::WaitingForSync,
+            (Some(request), _) if request.is_proposed => SwitchoverState::InProgress,
+            (None, None) => SwitchoverState::Idle,
+            _ => SwitchoverState::WaitingForSync,
         }
     }
 
-    /// Whether the primary can still end this handover. It cannot after the proposal, which may be committed.
-    fn may_cancel(&self, from: NodeId, round: SeqNo) -> bool {
+    /// Whether the primary can still end this switchover. It cannot after the proposal, which may be committed.
+    fn may_cancel(&self, from: NodeId, attempt: SeqNo) -> bool {
         self.request.as_ref().is_some_and(|request| {
-            (request.primary, request.round) == (from, round) && !request.is_proposed
+            (request.primary, request.attempt) == (from, attempt) && !request.is_proposed
         })
     }
 
@@ -167,7 +168,7 @@ impl Handovers {
     }
 }
 
-/// A node's handover state as a primary. Writes are paused for at most one replica.
+/// A node's switchover state as a primary. Writes are paused for at most one replica.
 #[derive(Debug, Default)]
 pub(super) struct WritePause {
     active: Option<Pause>,
@@ -182,9 +183,9 @@ impl WritePause {
         local: &mut LocalView,
         shutdown: &Shutdown,
     ) {
-        let (round, epoch, offer) = request;
+        let (attempt, epoch, offer) = request;
         if let Some(pause) = &self.active
-            && (pause.replica, pause.round) == (replica, round)
+            && (pause.replica, pause.attempt) == (replica, attempt)
         {
             return self.send_position(local);
         }
@@ -195,27 +196,27 @@ impl WritePause {
         // A stalled replica may respond to a withdrawn offer.
         let is_valid_offer = offer.is_none_or(|offer| shutdown.is_current_offer(offer));
         if own_shard.is_none() || self.active.is_some() || !is_valid_offer {
-            let declined = HandoverMessage::Declined { round };
-            return local.send(replica, Message::Handover(declined));
+            let declined = SwitchoverMessage::Declined { attempt };
+            return local.send(replica, Message::Switchover(declined));
         }
         let until = now + TIMEOUT_MS + PAUSE_MARGIN_MS;
         self.active = Some(Pause {
             replica,
-            round,
+            attempt,
             until,
             position: None,
             pending_abort: None,
         });
         local.emit(Effect::PauseWrites {
-            round,
+            attempt,
             until_ms: until,
         });
     }
 
     /// Records that writes are paused and sends the position to the replica.
-    pub(super) fn on_paused(&mut self, round: SeqNo, position: Position, local: &mut LocalView) {
+    pub(super) fn on_paused(&mut self, attempt: SeqNo, position: Position, local: &mut LocalView) {
         if let Some(pause) = &mut self.active
-            && pause.round == round
+            && pause.attempt == attempt
         {
             pause.position = Some(position);
             self.send_position(local);
@@ -227,18 +228,18 @@ impl WritePause {
             return;
         };
         if let Some(position) = pause.position {
-            let round = pause.round;
-            let paused = HandoverMessage::Paused { round, position };
-            local.send(pause.replica, Message::Handover(paused));
+            let attempt = pause.attempt;
+            let paused = SwitchoverMessage::Paused { attempt, position };
+            local.send(pause.replica, Message::Switchover(paused));
         }
     }
 
-    /// Returns whether this primary is pausing writes for a handover.
+    /// Returns whether this primary is pausing writes for a switchover.
     pub(super) fn is_active(&self) -> bool {
         self.active.is_some()
     }
 
-    /// Aborts the handover on the primary. Once the pause position has been sent, the replica may have proposed its
+    /// Aborts the switchover on the primary. Once the pause position has been sent, the replica may have proposed its
     /// promotion and must confirm the abort.
     pub(super) fn abort(&mut self, client: Option<u64>, now: u64, local: &mut LocalView) {
         let Some(pause) = &mut self.active else {
@@ -249,8 +250,10 @@ impl WritePause {
         match pause.position {
             Some(_) => self.check(now, local),
             None => {
-                let declined = HandoverMessage::Declined { round: pause.round };
-                local.send(pause.replica, Message::Handover(declined));
+                let declined = SwitchoverMessage::Declined {
+                    attempt: pause.attempt,
+                };
+                local.send(pause.replica, Message::Switchover(declined));
                 self.resume_writes(Ok(()), local);
             }
         }
@@ -269,8 +272,10 @@ impl WritePause {
             && now >= pending_abort.sent_at + RETRY_MS
         {
             pending_abort.sent_at = now;
-            let abort = HandoverMessage::AbortRequested { round: pause.round };
-            local.send(pause.replica, Message::Handover(abort));
+            let abort = SwitchoverMessage::AbortRequested {
+                attempt: pause.attempt,
+            };
+            local.send(pause.replica, Message::Switchover(abort));
         }
     }
 
@@ -288,10 +293,10 @@ impl WritePause {
 
 /// Replica side.
 impl Failover {
-    /// Starts a handover to this node for a client.
-    pub(super) fn request_handover(&mut self, requester: Requester, now: u64) {
+    /// Starts a switchover to this node for a client.
+    pub(super) fn request_switchover(&mut self, requester: Requester, now: u64) {
         match self.new_request(requester, now) {
-            Ok(request) => self.handovers.request = Some(request),
+            Ok(request) => self.switchovers.request = Some(request),
             Err(refusal) => self.reply(requester, Err(refusal)),
         }
     }
@@ -301,24 +306,24 @@ impl Failover {
         if let Ok(request) = self.new_request(Requester::Primary { offer }, now)
             && (request.primary, request.epoch) == (from, epoch)
         {
-            self.handovers.request = Some(request);
+            self.switchovers.request = Some(request);
         }
     }
 
-    /// Starts a handover, unless the request is outdated.
+    /// Starts a switchover, unless the request is outdated.
     pub(super) fn on_drain_request(&mut self, now: u64) {
         let primary = self.local.log().zip(self.local.shard_and_primary());
-        if now >= self.handovers.next_drain_at
+        if now >= self.switchovers.next_drain_at
             && primary.is_some_and(|(view, (_, primary))| view.topology.is_draining(primary))
         {
-            self.request_handover(Requester::Planner, now);
+            self.request_switchover(Requester::Planner, now);
         }
     }
 
-    /// Continues the handover at the new epoch if the shard has received slots meanwhile. The promotion would otherwise be refused,
+    /// Continues the switchover at the new epoch if the shard has received slots meanwhile. The promotion would otherwise be refused,
     /// and writes would stay paused until the timeout.
     pub(super) fn follow_epoch(&mut self) {
-        let (Some(request), Some(view)) = (&mut self.handovers.request, self.local.log()) else {
+        let (Some(request), Some(view)) = (&mut self.switchovers.request, self.local.log()) else {
             return;
         };
         let shard = view.topology.shards().get(&request.shard);
@@ -341,7 +346,7 @@ impl Failover {
     }
 
     fn new_request(&mut self, requester: Requester, now: u64) -> Result<Request, Refusal> {
-        if self.handovers.request.is_some() {
+        if self.switchovers.request.is_some() {
             return Err(Refusal::FailoverInProgress);
         }
         let Some(Role::Replica(shard)) = self.local.role(self.local.id()) else {
@@ -362,10 +367,10 @@ impl Failover {
         if differs || !own_shard.may_promote(self.local.id()) {
             return Err(Refusal::NotInSync);
         }
-        self.handovers.rounds += 1;
+        self.switchovers.attempts += 1;
         Ok(Request {
             requester,
-            round: self.local.seq_no(self.handovers.rounds),
+            attempt: self.local.seq_no(self.switchovers.attempts),
             primary: own_shard.primary,
             shard,
             epoch: own_shard.epoch,
@@ -391,7 +396,7 @@ impl Failover {
     }
 
     pub(super) fn advance_request(&mut self, now: u64) {
-        let Some(request) = &self.handovers.request else {
+        let Some(request) = &self.switchovers.request else {
             return;
         };
         if let Some(outcome) = self.outcome(request, now) {
@@ -404,10 +409,10 @@ impl Failover {
         // pause writes in either case.
         let may_start =
             (self.local.is_in_every_quorum() || self.grants.is_settled(now)) && data.is_some();
-        let Some(request) = &mut self.handovers.request else {
+        let Some(request) = &mut self.switchovers.request else {
             return;
         };
-        if data.is_none() && !test_disables(Rule::HandoversCatchUp) {
+        if data.is_none() && !test_disables(Rule::SwitchoversCatchUp) {
             // The primary may have restarted and resumed writes, so request its position again.
             request.target = None;
         }
@@ -416,7 +421,8 @@ impl Failover {
             let is_same_stream =
                 |epoch| epoch == target.epoch || (is_own(epoch) && is_own(target.epoch));
             let has_all = |at: Position| is_same_stream(at.epoch) && at.offset >= target.offset;
-            data.is_some_and(|data| has_all(data.position)) || test_disables(Rule::HandoversCatchUp)
+            data.is_some_and(|data| has_all(data.position))
+                || test_disables(Rule::SwitchoversCatchUp)
         };
         if request.target.is_some_and(has_caught_up) && !request.is_proposed {
             request.is_proposed = true;
@@ -425,7 +431,7 @@ impl Failover {
             self.local.promote(shard, epoch, self.local.id(), reason);
         } else if request.target.is_none() && may_start && now >= request.requested_at + RETRY_MS {
             request.requested_at = now;
-            let (primary, round, epoch) = (request.primary, request.round, request.epoch);
+            let (primary, attempt, epoch) = (request.primary, request.attempt, request.epoch);
             let offer = match request.requester {
                 Requester::Client(_) | Requester::ForcingClient(_) | Requester::Planner => None,
                 Requester::Primary { offer } => Some(offer),
@@ -433,17 +439,17 @@ impl Failover {
             if offer.is_none() {
                 self.in_sync.promise_retention(primary, &mut self.local);
             }
-            let pause_request = HandoverMessage::Requested {
-                round,
+            let pause_request = SwitchoverMessage::Requested {
+                attempt,
                 epoch,
                 offer,
             };
-            self.local.send(primary, Message::Handover(pause_request));
+            self.local.send(primary, Message::Switchover(pause_request));
         }
     }
 
     fn finish_request(&mut self, outcome: Result<(), Refusal>) {
-        let Some(request) = self.handovers.request.take() else {
+        let Some(request) = self.switchovers.request.take() else {
             return;
         };
         if outcome.is_err() {
@@ -451,20 +457,20 @@ impl Failover {
                 .ticked_at
                 .saturating_sub(request.started_at)
                 .min(TIMEOUT_MS);
-            self.handovers.next_drain_at = self.ticked_at + DRAIN_BACKOFF * took;
+            self.switchovers.next_drain_at = self.ticked_at + DRAIN_BACKOFF * took;
         }
         if outcome.is_err() && request.is_proposed {
-            self.handovers.abandoned_epoch = Some(request.epoch);
+            self.switchovers.abandoned_epoch = Some(request.epoch);
         } else if outcome.is_err() {
-            let round = request.round;
-            let cancelled = HandoverMessage::Cancelled { round };
+            let attempt = request.attempt;
+            let cancelled = SwitchoverMessage::Cancelled { attempt };
             self.local
-                .send(request.primary, Message::Handover(cancelled));
+                .send(request.primary, Message::Switchover(cancelled));
         }
         self.reply(request.requester, outcome);
     }
 
-    /// Returns the result of the handover, or `None` while it is in progress.
+    /// Returns the result of the switchover, or `None` while it is in progress.
     fn outcome(&self, request: &Request, now: u64) -> Option<Result<(), Refusal>> {
         let own_shard = self.local.topology()?.shards().get(&request.shard);
         match own_shard {
@@ -503,7 +509,7 @@ impl Failover {
 impl Failover {
     /// CLUSTER FAILOVER ABORT.
     pub(super) fn abort(&mut self, client: u64, now: u64) {
-        let outcome = match &self.handovers.request {
+        let outcome = match &self.switchovers.request {
             Some(request) if request.is_proposed => Err(Refusal::AlreadyProposed),
             Some(_) => Ok(()),
             None if self.pause.is_active() => {
@@ -517,43 +523,48 @@ impl Failover {
         self.reply(Requester::Client(client), outcome);
     }
 
-    pub(super) fn on_handover_message(&mut self, from: NodeId, message: HandoverMessage, now: u64) {
+    pub(super) fn on_switchover_message(
+        &mut self,
+        from: NodeId,
+        message: SwitchoverMessage,
+        now: u64,
+    ) {
         match message {
-            HandoverMessage::Requested {
-                round,
+            SwitchoverMessage::Requested {
+                attempt,
                 epoch,
                 offer,
             } => self.pause.on_request(
                 from,
-                (round, epoch, offer),
+                (attempt, epoch, offer),
                 now,
                 &mut self.local,
                 &self.shutdown,
             ),
-            HandoverMessage::Declined { round } => {
-                if self.handovers.may_cancel(from, round)
-                    && let Some(request) = self.handovers.request.take()
+            SwitchoverMessage::Declined { attempt } => {
+                if self.switchovers.may_cancel(from, attempt)
+                    && let Some(request) = self.switchovers.request.take()
                 {
                     self.reply(request.requester, Err(Refusal::PrimaryDeclined));
                 }
             }
-            HandoverMessage::Paused { round, position } => {
-                if let Some(request) = &mut self.handovers.request
-                    && (request.primary, request.round) == (from, round)
+            SwitchoverMessage::Paused { attempt, position } => {
+                if let Some(request) = &mut self.switchovers.request
+                    && (request.primary, request.attempt) == (from, attempt)
                 {
                     request.target = request.target.or(Some(position));
                 }
             }
-            HandoverMessage::Cancelled { round } => {
-                let is_current = |pause: &Pause| (pause.replica, pause.round) == (from, round);
+            SwitchoverMessage::Cancelled { attempt } => {
+                let is_current = |pause: &Pause| (pause.replica, pause.attempt) == (from, attempt);
                 if self.pause.active.as_ref().is_some_and(is_current) {
                     self.pause.resume_writes(Ok(()), &mut self.local);
                 }
             }
-            HandoverMessage::Drain => self.on_drain_request(now),
-            HandoverMessage::Offered { offer, epoch } => self.on_offer(from, offer, epoch, now),
-            HandoverMessage::AbortRequested { round } => {
-                if self.handovers.may_cancel(from, round) {
+            SwitchoverMessage::Drain => self.on_drain_request(now),
+            SwitchoverMessage::Offered { offer, epoch } => self.on_offer(from, offer, epoch, now),
+            SwitchoverMessage::AbortRequested { attempt } => {
+                if self.switchovers.may_cancel(from, attempt) {
                     self.finish_request(Err(Refusal::PrimaryAborted));
                 }
             }

@@ -1,4 +1,4 @@
-//! Hands a connection over to `ReplicationActor` after PSYNC, or to `OwnerActor` after CLUSTER SITELINK FORWARD.
+//! Releases a connection to `ReplicationActor` after PSYNC, or to `OwnerActor` after CLUSTER SITELINK FORWARD.
 
 use std::sync::atomic::Ordering;
 use std::{io, mem};

@@ -5,7 +5,7 @@ use almandine_cluster::driver::DetectorInput;
 use almandine_engine::execution::Engine;
 use almandine_engine::node::alarm::Alarm;
 use almandine_engine::node::effects::Effect;
-use almandine_journal::replication::Standing;
+use almandine_journal::replication::KeyCountStatus;
 use almandine_journal::replication::verification::{
     Answer, Cause, ColdValues, Cursor, Dataset, Findings, Malformed, Mismatch, Probe, Run, Summary,
     Verification, may_change_replicated_keys,
@@ -84,15 +84,15 @@ impl<'a> Prober<'a> {
     }
 
     /// Returns what acknowledgements report. Other servers must not be sent anything unknown.
-    pub(super) fn standing(&self) -> Standing {
+    pub(super) fn key_count_status(&self) -> KeyCountStatus {
         if self.checks == Checks::Unsupported {
-            Standing::Accepted
+            KeyCountStatus::Accepted
         } else if self.key_counts_differ {
-            Standing::Differing
+            KeyCountStatus::Differing
         } else if self.is_unproven() {
-            Standing::Unproven
+            KeyCountStatus::Unproven
         } else {
-            Standing::Accepted
+            KeyCountStatus::Accepted
         }
     }
 

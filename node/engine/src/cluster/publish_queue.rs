@@ -30,7 +30,7 @@ pub fn is_gap_notice(publish: &Publish) -> bool {
 
 /// Counters shared by the command thread and the pub/sub thread.
 #[derive(Debug, Default)]
-pub struct Relay {
+pub struct PublishQueue {
     queued_bytes: AtomicUsize,
 
     /// Messages that a node did not get or did not acknowledge.
@@ -42,11 +42,11 @@ pub struct Relay {
 /// Counts messages as queued until it is dropped.
 #[derive(Debug)]
 pub struct Reservation {
-    relay: Arc<Relay>,
+    publish_queue: Arc<PublishQueue>,
     charge: MemoryCharge,
 }
 
-impl Relay {
+impl PublishQueue {
     /// Returns the bytes of the messages that are still queued for at least one node.
     pub fn queued_bytes(&self) -> usize {
         self.queued_bytes.load(Ordering::Relaxed)
@@ -73,7 +73,7 @@ impl Relay {
             .sum();
         self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
         Reservation {
-            relay: self.clone(),
+            publish_queue: self.clone(),
             // Counted like replication buffers, which are exempt from `maxmemory`.
             charge: MemoryCharge::new(Account::Replication, bytes),
         }
@@ -82,7 +82,7 @@ impl Relay {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.relay
+        self.publish_queue
             .queued_bytes
             .fetch_sub(self.charge.bytes(), Ordering::Relaxed);
     }

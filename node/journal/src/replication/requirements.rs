@@ -53,7 +53,7 @@ fn required_replicas(params: &Params) -> u32 {
 
 /// The reply to `REPLCONF rehearse` if either node runs a release without [`Capabilities`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Demands {
+pub struct ReplicaRequirements {
     maxmemory: u64,
     /// How many replicas the node needs to accept writes.
     replicas: u32,
@@ -67,10 +67,10 @@ pub struct Demands {
     builds_indexes: bool,
 }
 
-impl Demands {
+impl ReplicaRequirements {
     /// `own` has only the users that the asking node lacks.
-    pub fn new(params: &Params, own: &Capabilities) -> Demands {
-        Demands {
+    pub fn new(params: &Params, own: &Capabilities) -> ReplicaRequirements {
+        ReplicaRequirements {
             maxmemory: params.maxmemory,
             replicas: own.required_replicas,
             lacking_users: own.users.len(),
@@ -86,9 +86,9 @@ impl Demands {
         }
     }
 
-    pub fn parse(text: &str) -> Option<Demands> {
+    pub fn parse(text: &str) -> Option<ReplicaRequirements> {
         let mut words = text.split(' ');
-        Some(Demands {
+        Some(ReplicaRequirements {
             maxmemory: words.next()?.parse().ok()?,
             replicas: words.next()?.parse().ok()?,
             lacking_users: words.next()?.parse().ok()?,
@@ -100,7 +100,7 @@ impl Demands {
         })
     }
 
-    /// Returns the capabilities of the primary that has sent these demands. What it does not report is taken to be as
+    /// Returns the capabilities of the primary that has sent these requirements. What it does not report is taken to be as
     /// on this replica, which has `params` and the capabilities `own`.
     pub fn complete(self, params: &Params, own: &Capabilities) -> Capabilities {
         let assumed = Params {
@@ -125,9 +125,9 @@ impl Demands {
     }
 }
 
-impl fmt::Display for Demands {
+impl fmt::Display for ReplicaRequirements {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Demands {
+        let ReplicaRequirements {
             maxmemory,
             replicas,
             lacking_users,
@@ -162,11 +162,14 @@ mod tests {
             (it.memory.0, it.clients.0, it.replicas.0) = (100 << 20, 100, 1);
             (params, it)
         });
-        let demands = Demands::new(&params, &primary);
-        assert_eq!(Demands::parse(&format!("{demands} later")), Some(demands));
-        let [found, by_demands] = [primary, demands.complete(&own_params, &own)]
+        let requirements = ReplicaRequirements::new(&params, &primary);
+        assert_eq!(
+            ReplicaRequirements::parse(&format!("{requirements} later")),
+            Some(requirements)
+        );
+        let [found, by_requirements] = [primary, requirements.complete(&own_params, &own)]
             .map(|primary| shortfalls(&primary, &own, Relation::Replica));
-        assert_eq!(found, by_demands);
+        assert_eq!(found, by_requirements);
         Vec::from_iter(found.into_iter().map(|it| it.text))
     }
 
@@ -193,7 +196,7 @@ mod tests {
     #[test]
     fn the_reply_for_earlier_releases_keeps_its_words() {
         let params = Params::default();
-        let demands = Demands::new(&params, &configured(&params));
-        assert_eq!(demands.to_string(), "0 0 0 false 16 10000 0 false");
+        let requirements = ReplicaRequirements::new(&params, &configured(&params));
+        assert_eq!(requirements.to_string(), "0 0 0 false 16 10000 0 false");
     }
 }

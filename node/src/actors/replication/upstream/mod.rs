@@ -113,7 +113,7 @@ pub(super) struct Link {
     role_epoch: u64,
     /// When the link came up.
     up_since: Cell<Option<Instant>>,
-    handover: Cell<Handover>,
+    psync_failover: Cell<PsyncFailover>,
     /// Whether a standby's shard needs a full resync that has had to wait.
     is_postponed: Cell<bool>,
     healing_space: healing::Space,
@@ -129,7 +129,7 @@ pub(super) struct Link {
 
 /// The progress of PSYNC FAILOVER, which promotes the target of a failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Handover {
+enum PsyncFailover {
     /// No request has been sent.
     NotSent,
     /// The request was sent, but the connection was lost before the reply.
@@ -155,7 +155,7 @@ impl PrimaryLinkActor {
                 supervisor,
                 up_since: Cell::new(None),
                 is_postponed: Cell::new(false),
-                handover: Cell::new(Handover::NotSent),
+                psync_failover: Cell::new(PsyncFailover::NotSent),
                 healing_space: healing::Space::default(),
                 sample_resync: sample_times::Resync::default(),
                 interrupted_history: RefCell::default(),
@@ -410,21 +410,22 @@ impl Link {
             self.sample_resync.start();
             return Ok(reply);
         }
-        let is_done = self.handover.get() == Handover::Done;
+        let is_done = self.psync_failover.get() == PsyncFailover::Done;
         let id = self.node.journal.history().id();
         let reply = handshake::psync(connection, &self.node, Some(id), !is_done).await;
         let is_promoted = match &reply {
             Ok(_) => true,
             Err(LinkError::Refused(text))
-                if self.handover.get() == Handover::ReplyLost && text.contains(ALREADY_PRIMARY) =>
+                if self.psync_failover.get() == PsyncFailover::ReplyLost
+                    && text.contains(ALREADY_PRIMARY) =>
             {
-                self.handover.set(Handover::Done);
+                self.psync_failover.set(PsyncFailover::Done);
                 return reply;
             }
             Err(LinkError::Refused(_) | LinkError::NotReady(_)) => false,
             // The target may have received the request.
             Err(_) => {
-                self.handover.set(Handover::ReplyLost);
+                self.psync_failover.set(PsyncFailover::ReplyLost);
                 return reply;
             }
         };

@@ -34,7 +34,7 @@ use almandine_engine::node::Node;
 use almandine_engine::stats::bump;
 use almandine_journal::journal::{FileCursor, Id, OffsetUnavailable};
 use almandine_journal::replication::{
-    Reader, Replica, ReplicaState, Standing, SyncKind, SyncRequest,
+    KeyCountStatus, Reader, Replica, ReplicaState, SyncKind, SyncRequest,
 };
 use almandine_resources::moment::steady_ms;
 use tokio::sync::mpsc;
@@ -167,7 +167,7 @@ impl ReplicaLinkActor {
         let replica = Arc::new(replica);
         replica.record_io(steady_ms());
         if announced.capa_probes {
-            replica.set_standing(Standing::Unproven);
+            replica.set_key_count_status(KeyCountStatus::Unproven);
         }
         node.replication.add(replica.clone());
         let (sender, parts) = mpsc::unbounded_channel();

@@ -25,16 +25,9 @@ static CRC: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&CRC_16_XMODEM);
 pub struct Slot(u16);
 
 /// The error for an out-of-range slot number.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("Invalid or out of range slot")]
 pub struct NotASlot;
-
-impl fmt::Display for NotASlot {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Invalid or out of range slot")
-    }
-}
-
-impl std::error::Error for NotASlot {}
 
 impl TryFrom<u16> for Slot {
     type Error = NotASlot;

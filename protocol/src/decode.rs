@@ -6,18 +6,11 @@ use std::io::{self, BufRead};
 use crate::value::Value;
 
 /// The error for an invalid reply.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("malformed reply: {reason}")]
 pub struct Malformed {
     pub reason: String,
 }
-
-impl fmt::Display for Malformed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "malformed reply: {}", self.reason)
-    }
-}
-
-impl std::error::Error for Malformed {}
 
 /// Maximum nesting depth. Deeper replies indicate wrong aggregate lengths from the server.
 const DEPTH_MAX: usize = 64;

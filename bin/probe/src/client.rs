@@ -1,6 +1,5 @@
 //! A blocking client that exposes replies exactly as sent, unlike application client libraries.
 
-use std::fmt;
 use std::io::{self, BufReader, ErrorKind, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -12,30 +11,21 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 const READ_SIZE: usize = 64 * 1024;
 
 /// A failure to send a request or receive a reply.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The server has closed the connection.
+    #[error("the server closed the connection")]
     Closed,
     /// The timeout expired.
+    #[error("timed out waiting for a reply")]
     TimedOut,
     /// The server sent invalid RESP.
+    #[error("{0}")]
     Malformed(Malformed),
     /// The socket failed.
+    #[error("{0}")]
     Io(io::Error),
 }
-
-impl fmt::Display for ClientError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ClientError::Closed => write!(f, "the server closed the connection"),
-            ClientError::TimedOut => write!(f, "timed out waiting for a reply"),
-            ClientError::Malformed(reason) => reason.fmt(f),
-            ClientError::Io(reason) => reason.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for ClientError {}
 
 impl From<io::Error> for ClientError {
     fn from(error: io::Error) -> Self {

@@ -1,7 +1,6 @@
 //! What two Almandine sites tell each other. A poll sends one report and receives one, as MessagePack with named fields.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -78,31 +77,22 @@ struct Endpoint {
 }
 
 /// Why two deployments are not each other's peers. The text is for the node that polls.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Mismatch {
+    #[error("it is a node of this deployment")]
     Same,
+    #[error("only a cluster can follow a cluster and only a group a single primary")]
     Mode,
+    #[error(
+        "it is another deployment or has been paired again; run `almandine standby detach` here to end the old pairing"
+    )]
     Stranger,
+    #[error("it is already paired; run `almandine standby detach` there first")]
     Taken,
+    #[error("it has ended the pairing or has not recorded it yet")]
     Detached,
+    #[error("the standby runs a release without databases in a cluster; upgrade it")]
     Databases,
-}
-
-impl fmt::Display for Mismatch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Mismatch::Same => "it is a node of this deployment",
-            Mismatch::Mode => {
-                "only a cluster can follow a cluster and only a group a single primary"
-            }
-            Mismatch::Stranger => {
-                "it is another deployment or has been paired again; run `almandine standby detach` here to end the old pairing"
-            }
-            Mismatch::Taken => "it is already paired; run `almandine standby detach` there first",
-            Mismatch::Databases => "the standby runs a release without databases in a cluster; upgrade it",
-            Mismatch::Detached => "it has ended the pairing or has not recorded it yet",
-        })
-    }
 }
 
 impl Report {

@@ -1,7 +1,5 @@
 //! ACL rule syntax, shared by users, roles and selectors.
 
-use std::fmt;
-
 use almandine_catalog::CommandIndex;
 use almandine_catalog::params::{Params, conf};
 
@@ -10,56 +8,43 @@ use super::keys::Permissions;
 use super::selector::Selector;
 
 /// The reason that a rule was rejected. Displays the same text as Redis.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RuleError {
     /// No such command or category.
+    #[error("Unknown command or category name in ACL")]
     Unknown,
+    #[error("Syntax error")]
     Syntax,
     /// A key pattern was added after `allkeys`.
+    #[error(
+        "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any effect. \
+         Try 'resetkeys' to start with an empty list of patterns"
+    )]
     PatternAfterAllKeys,
     /// A channel pattern was added after `allchannels`.
+    #[error(
+        "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any effect. \
+         Try 'resetchannels' to start with an empty list of channels"
+    )]
     PatternAfterAllChannels,
     /// The user does not have the password to be removed.
+    #[error("The password you are trying to remove from the user does not exist")]
     NoSuchPassword,
     /// The password hash is not a hex-encoded SHA-256.
+    #[error(
+        "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
+    )]
     InvalidHash,
     /// A rule restricts the first argument of a subcommand, as in `+config|get|x`.
+    #[error("Allowing first-arg of a subcommand is not supported")]
     FirstArgumentOfSubcommand,
     /// A database number is negative or too large, as in `db=-1`.
+    #[error("The provided database ID is out of range")]
     DatabaseOutOfRange,
     /// `role=` names a role that does not exist.
+    #[error("The role does not exist")]
     NoSuchRole,
 }
-
-impl fmt::Display for RuleError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(match self {
-            RuleError::Unknown => "Unknown command or category name in ACL",
-            RuleError::Syntax => "Syntax error",
-            RuleError::PatternAfterAllKeys => {
-                "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any effect. \
-                 Try 'resetkeys' to start with an empty list of patterns"
-            }
-            RuleError::PatternAfterAllChannels => {
-                "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any effect. \
-                 Try 'resetchannels' to start with an empty list of channels"
-            }
-            RuleError::NoSuchPassword => {
-                "The password you are trying to remove from the user does not exist"
-            }
-            RuleError::InvalidHash => {
-                "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
-            }
-            RuleError::FirstArgumentOfSubcommand => {
-                "Allowing first-arg of a subcommand is not supported"
-            }
-            RuleError::DatabaseOutOfRange => "The provided database ID is out of range",
-            RuleError::NoSuchRole => "The role does not exist",
-        })
-    }
-}
-
-impl std::error::Error for RuleError {}
 
 /// Initial settings for new users and selectors.
 #[derive(Debug, Clone, Copy)]

@@ -29,7 +29,8 @@ pub use self::credentials::{Credentials, Tls};
 pub use self::session::{Received, Session};
 
 /// An invalid TLS configuration.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{subject}: {reason}")]
 pub struct TlsConfigError {
     /// The offending file or parameter.
     subject: String,
@@ -44,11 +45,3 @@ impl TlsConfigError {
         }
     }
 }
-
-impl fmt::Display for TlsConfigError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}: {}", self.subject, self.reason)
-    }
-}
-
-impl std::error::Error for TlsConfigError {}

@@ -1,31 +1,42 @@
 //! Error replies. Libraries compare some of RediSearch's texts, most of which have no error code.
 
-use std::fmt;
-
 /// The reason why a command has failed. It displays as the text of the error reply.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// A command or a document is invalid, or exceeds a limit.
+    #[error("{0}")]
     Invalid(String),
-    Syntax {
-        offset: usize,
-        near: String,
-    },
+    #[error("Syntax error at offset {offset} near {near}")]
+    Syntax { offset: usize, near: String },
+    #[error("Unknown argument `{0}`: it is misplaced or not supported")]
     UnknownArgument(String),
     /// Queries and cursors need more than this many bytes.
+    #[error("OOM queries and cursors need more than {0} bytes; see 'search-query-memory'")]
     QueryMemory(usize),
     /// The index does not fit into `maxmemory`.
+    #[error(
+        "OOM the index cannot be built within 'maxmemory'; \
+         raise that, or drop the index without DD"
+    )]
     IndexMemory,
+    #[error("TRYAGAIN the index is still being built")]
     Building,
+    #[error("TRYAGAIN the index was dropped or its keys were replaced")]
     Closed,
     /// Two nodes have different indexes of one name.
+    #[error("TRYAGAIN the index was replaced")]
     Replaced,
+    #[error("Timeout limit was reached")]
     Timeout,
+    #[error("Cursor not found")]
     CursorNotFound,
     /// A value in the tier is damaged.
+    #[error("IOERR {0}")]
     Unreadable(String),
+    #[error("ERR invalid message from another node: {0}")]
     InvalidMessage(String),
     /// The error reply of another node, or the reason why it cannot be asked.
+    #[error("{0}")]
     Cluster(String),
 }
 
@@ -45,42 +56,6 @@ macro_rules! ensure {
 }
 
 pub(crate) use {ensure, error};
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Error::Invalid(text) | Error::Cluster(text) => f.write_str(text),
-            Error::Syntax { offset, near } => {
-                write!(f, "Syntax error at offset {offset} near {near}")
-            }
-            Error::UnknownArgument(word) => write!(
-                f,
-                "Unknown argument `{word}`: it is misplaced or not supported"
-            ),
-            Error::QueryMemory(limit) => write!(
-                f,
-                "OOM queries and cursors need more than {limit} bytes; see 'search-query-memory'"
-            ),
-            Error::IndexMemory => f.write_str(
-                "OOM the index cannot be built within 'maxmemory'; \
-                 raise that, or drop the index without DD",
-            ),
-            Error::Building => f.write_str("TRYAGAIN the index is still being built"),
-            Error::Closed => {
-                f.write_str("TRYAGAIN the index was dropped or its keys were replaced")
-            }
-            Error::Replaced => f.write_str("TRYAGAIN the index was replaced"),
-            Error::Timeout => f.write_str("Timeout limit was reached"),
-            Error::CursorNotFound => f.write_str("Cursor not found"),
-            Error::Unreadable(cause) => write!(f, "IOERR {cause}"),
-            Error::InvalidMessage(cause) => {
-                write!(f, "ERR invalid message from another node: {cause}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for Error {}
 
 impl From<almandine_storage::types::json::Error> for Error {
     fn from(error: almandine_storage::types::json::Error) -> Self {

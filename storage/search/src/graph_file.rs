@@ -9,7 +9,6 @@
 //! another graph. Numbers are little-endian.
 
 use std::io::{self, Read, Write};
-use std::{error, fmt};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -36,35 +35,24 @@ pub struct Restored {
 }
 
 /// Why a graph was not written or restored.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum GraphError {
+    #[error("{0}")]
     Io(io::Error),
+    #[error("the file is truncated")]
     Truncated,
+    #[error("the file is damaged: a block has a wrong length or checksum")]
     InvalidBlock,
+    #[error("the file is damaged: a record is invalid")]
     InvalidRecord,
+    #[error("the file has an unknown format")]
     UnknownFormat,
+    #[error("the file is stale: most of its vectors are not in the index")]
     Stale,
     /// The index was dropped, emptied or rebuilt meanwhile.
+    #[error("the index was dropped or replaced")]
     Closed,
 }
-
-impl fmt::Display for GraphError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            GraphError::Io(error) => return error.fmt(f),
-            GraphError::Truncated => "the file is truncated",
-            GraphError::InvalidBlock => {
-                "the file is damaged: a block has a wrong length or checksum"
-            }
-            GraphError::InvalidRecord => "the file is damaged: a record is invalid",
-            GraphError::UnknownFormat => "the file has an unknown format",
-            GraphError::Stale => "the file is stale: most of its vectors are not in the index",
-            GraphError::Closed => "the index was dropped or replaced",
-        })
-    }
-}
-
-impl error::Error for GraphError {}
 
 impl From<io::Error> for GraphError {
     fn from(error: io::Error) -> Self {

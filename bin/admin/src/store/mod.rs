@@ -17,14 +17,9 @@ use anyhow::{Context, Result, ensure};
 pub(crate) use self::bucket::CLAIM;
 
 /// The context of a storage error. Transient ones have been retried already.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub(crate) struct StoreError(String);
-
-impl fmt::Display for StoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
 
 #[derive(Debug, Clone)]
 pub(crate) struct FileInfo {

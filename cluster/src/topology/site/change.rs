@@ -1,7 +1,6 @@
 //! The log entries about the other site.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -81,43 +80,28 @@ pub enum SiteChange {
     Detach,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SiteRefusal {
+    #[error("This deployment is not paired with another site")]
     Unpaired,
+    #[error("This deployment is paired with another site; `almandine standby detach` ends that")]
     Paired,
+    #[error("This site is already the active one")]
     NotStandby,
+    #[error("A standby takes its slots from the active site")]
     IsStandby,
+    #[error("The sites are switching roles")]
     Switching,
     /// The group replicates through REPLICAOF.
+    #[error("This group replicates from another server; run REPLICAOF NO ONE first")]
     Replicating,
     /// So many slots have no complete copy.
+    #[error("The standby has no complete copy of {0} slot(s)")]
     Unsynced(usize),
+    #[error("The other site has too many addresses, or one that is too long")]
     TooLarge,
+    #[error("The state of the site has changed")]
     Stale,
-}
-
-impl fmt::Display for SiteRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            SiteRefusal::Unpaired => "This deployment is not paired with another site",
-            SiteRefusal::Paired => {
-                "This deployment is paired with another site; `almandine standby detach` ends that"
-            }
-            SiteRefusal::NotStandby => "This site is already the active one",
-            SiteRefusal::IsStandby => "A standby takes its slots from the active site",
-            SiteRefusal::Switching => "The sites are switching roles",
-            SiteRefusal::Replicating => {
-                "This group replicates from another server; run REPLICAOF NO ONE first"
-            }
-            SiteRefusal::Unsynced(slots) => {
-                return write!(f, "The standby has no complete copy of {slots} slot(s)");
-            }
-            SiteRefusal::TooLarge => {
-                "The other site has too many addresses, or one that is too long"
-            }
-            SiteRefusal::Stale => "The state of the site has changed",
-        })
-    }
 }
 
 impl From<SiteRefusal> for Refusal {

@@ -45,7 +45,6 @@ mod version;
 
 use std::borrow::Cow;
 use std::collections::HashMap;
-use std::fmt;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::LazyLock;
@@ -99,7 +98,8 @@ pub enum AofDurability {
 }
 
 /// The reason that a value was rejected, worded to follow `CONFIG SET failed (...) - `.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct ParamError(Cow<'static, str>);
 
 /// Parameters that have an effect only in a cluster or replication group.
@@ -457,11 +457,3 @@ impl ParamError {
         ParamError::text(format!("argument(s) must be one of the following: {words}"))
     }
 }
-
-impl fmt::Display for ParamError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for ParamError {}

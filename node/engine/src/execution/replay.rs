@@ -3,7 +3,6 @@
 //! A replayed command has already changed the data where it first ran. If it fails here, the datasets have diverged, so
 //! a replica must not apply any later command. `loader::conflicts` says what happens in an AOF.
 
-use std::fmt;
 use std::sync::atomic::Ordering;
 
 use almandine_catalog::{Args, CommandError, CommandId, index};
@@ -16,7 +15,8 @@ use crate::clients::session::Session;
 use crate::commands::table;
 
 /// A command that succeeded elsewhere but fails on this node.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{request} was refused: {reason}")]
 pub(super) struct ReplayError {
     /// The command name and its first argument, which is usually the key.
     request: String,
@@ -25,12 +25,6 @@ pub(super) struct ReplayError {
 
 /// Maximum bytes of an argument to include in the error.
 const EXCERPT_LEN: usize = 64;
-
-impl fmt::Display for ReplayError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} was refused: {}", self.request, self.reason)
-    }
-}
 
 impl ReplayError {
     pub(super) fn reason(&self) -> &str {

@@ -9,7 +9,7 @@
 //! was modified, forged or copied from another connection therefore fails the tag check, and a replayed frame fails the
 //! counter check. Only the length and version are read before the tag is verified.
 
-use std::{fmt, io};
+use std::io;
 
 use almandine_engine::cluster::bus_counters::DropReason;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -79,13 +79,16 @@ pub(super) struct Frame {
 }
 
 /// The reason a link was closed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum LinkError {
     /// The connection failed.
+    #[error("{0}")]
     Io(io::Error),
     /// The peer violated the protocol or was rejected.
+    #[error("{0}")]
     Rejected(DropReason),
     /// This node closed the link.
+    #[error("closed by this node")]
     Closed,
 }
 
@@ -102,16 +105,6 @@ impl LinkError {
 impl From<io::Error> for LinkError {
     fn from(error: io::Error) -> Self {
         LinkError::Io(error)
-    }
-}
-
-impl fmt::Display for LinkError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            LinkError::Io(error) => write!(f, "{error}"),
-            LinkError::Rejected(drop_reason) => write!(f, "{drop_reason}"),
-            LinkError::Closed => write!(f, "closed by this node"),
-        }
     }
 }
 

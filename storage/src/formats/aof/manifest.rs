@@ -3,8 +3,6 @@
 //! Replication IDs are stored in comments, which Redis ignores: `# stream ID until OFFSET` for each previous ID, and `#
 //! stream ID` for the current one. So is the [`Coverage`].
 
-use std::fmt;
-
 use almandine_platform::fs::SEPARATORS;
 
 /// Maximum file name length in bytes, as on common file systems. Such a name fits in a line even when escaped.
@@ -73,7 +71,8 @@ pub struct IdSpan {
 }
 
 /// A manifest parse error.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: {reason}")]
 pub struct ManifestError {
     /// 1-based line number.
     pub line: usize,
@@ -82,14 +81,6 @@ pub struct ManifestError {
 
 /// Redis's maximum line length in bytes.
 const LINE_MAX: usize = 1024;
-
-impl fmt::Display for ManifestError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {}: {}", self.line, self.reason)
-    }
-}
-
-impl std::error::Error for ManifestError {}
 
 impl Manifest {
     /// Parses a manifest. Ignores unknown fields, as Redis does.

@@ -4,15 +4,16 @@
 //! a crash or power loss can leave a partial request, a partial transaction or trailing zeros. Anything else is
 //! corruption. Before truncating a file, use [`contains_request`] to check that no complete request follows the damage.
 
-use std::fmt;
 use std::io::{self, BufRead, BufReader, Read};
 use std::ops::Range;
 
 /// An error from reading an AOF file.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    Io(io::Error),
+    #[error("the file cannot be read")]
+    Io(#[source] io::Error),
     /// The file is corrupt.
+    #[error("bad format at offset {offset}: {reason}")]
     Format {
         /// File offset of the corrupt request.
         offset: u64,
@@ -41,26 +42,6 @@ const BULK_MAX: u64 = 1 << 32;
 const LINE_MAX: u64 = 128;
 /// Bytes read at a time.
 const READ_BUFFER: usize = 1 << 18;
-
-impl fmt::Display for ReadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ReadError::Io(_) => write!(f, "the file cannot be read"),
-            ReadError::Format { offset, reason } => {
-                write!(f, "bad format at offset {offset}: {reason}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for ReadError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            ReadError::Io(error) => Some(error),
-            ReadError::Format { .. } => None,
-        }
-    }
-}
 
 /// The reason why a request could not be read.
 enum Stop {

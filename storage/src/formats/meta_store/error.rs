@@ -1,21 +1,23 @@
 //! Errors of the metadata store, which keeps a node's cluster state in the embedded database sled.
 
 use std::error::Error;
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
 /// A metadata store failure. The node must not continue as if its state were persisted.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum MetaStoreError {
     /// Another process holds the lock.
+    #[error("open {path}: locked by another process")]
     Locked {
         /// The lock file.
         path: PathBuf,
     },
     /// The disk is full and the space reserved for that case has already been released.
+    #[error("write to {path}: the disk is full")]
     Full { path: PathBuf, source: io::Error },
     /// An I/O or permission error.
+    #[error("{operation} {path}")]
     Disk {
         /// The failed operation, as a verb.
         operation: &'static str,
@@ -23,33 +25,41 @@ pub enum MetaStoreError {
         source: io::Error,
     },
     /// sled cannot read its files.
+    #[error("read {path}: {reason}")]
     Unreadable {
         path: PathBuf,
         /// sled's error message.
         reason: String,
     },
     /// A stored value is corrupt.
+    #[error("read \"{}\" in {path}: {kind}", .key.escape_ascii())]
     Corrupt {
         path: PathBuf,
         key: Vec<u8>,
         kind: Corruption,
     },
     /// The store is unusable because of an earlier error.
+    #[error("use {path}: the store is unusable after an earlier error")]
     Poisoned { path: PathBuf },
 }
 
 /// The kind of corruption detected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Corruption {
     /// A required key or chunk is missing.
+    #[error("missing data")]
     Missing,
     /// The length does not match the header.
+    #[error("length mismatch")]
     Length,
     /// The format version is unknown.
+    #[error("unknown format version")]
     Version,
     /// The checksum does not match.
+    #[error("checksum mismatch")]
     Checksum,
     /// The chunk key is malformed.
+    #[error("malformed key")]
     Key,
 }
 
@@ -85,61 +95,5 @@ impl MetaStoreError {
                 reason: other.to_string(),
             },
         }
-    }
-}
-
-impl fmt::Display for MetaStoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            MetaStoreError::Locked { path } => {
-                write!(f, "open {}: locked by another process", path.display())
-            }
-            MetaStoreError::Full { path, .. } => {
-                write!(f, "write to {}: the disk is full", path.display())
-            }
-            MetaStoreError::Disk {
-                operation, path, ..
-            } => write!(f, "{operation} {}", path.display()),
-            MetaStoreError::Unreadable { path, reason } => {
-                write!(f, "read {}: {reason}", path.display())
-            }
-            MetaStoreError::Corrupt { path, key, kind } => {
-                let key = key.escape_ascii();
-                write!(f, "read \"{key}\" in {}: {kind}", path.display())
-            }
-            MetaStoreError::Poisoned { path } => {
-                write!(
-                    f,
-                    "use {}: the store is unusable after an earlier error",
-                    path.display()
-                )
-            }
-        }
-    }
-}
-
-impl Error for MetaStoreError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
-            MetaStoreError::Full { source, .. } | MetaStoreError::Disk { source, .. } => {
-                Some(source)
-            }
-            MetaStoreError::Locked { .. }
-            | MetaStoreError::Unreadable { .. }
-            | MetaStoreError::Corrupt { .. }
-            | MetaStoreError::Poisoned { .. } => None,
-        }
-    }
-}
-
-impl fmt::Display for Corruption {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Corruption::Missing => "missing data",
-            Corruption::Length => "length mismatch",
-            Corruption::Version => "unknown format version",
-            Corruption::Checksum => "checksum mismatch",
-            Corruption::Key => "malformed key",
-        })
     }
 }

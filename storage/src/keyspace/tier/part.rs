@@ -96,11 +96,14 @@ impl PartRecord {
 }
 
 /// Why the parts that a command needs are not in memory. The command must not have changed anything yet.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PartError {
     /// The request runs again when its reads are done, or can start.
+    #[error("the value has not been read")]
     Declined,
+    #[error("the values of this request are larger than 'maxmemory'.")]
     TooLarge,
+    #[error("{0}")]
     Unreadable(Unreadable),
 }
 
@@ -109,20 +112,6 @@ impl From<Unreadable> for PartError {
         PartError::Unreadable(error)
     }
 }
-
-impl fmt::Display for PartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            PartError::Declined => f.write_str("the value has not been read"),
-            PartError::TooLarge => {
-                f.write_str("the values of this request are larger than 'maxmemory'.")
-            }
-            PartError::Unreadable(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for PartError {}
 
 /// How a command waits for the disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -1,13 +1,13 @@
 //! Reads of records, in the background or on the spot.
 
 use std::fs::File;
+use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
-use std::{fmt, io};
 
 use almandine_platform::fs::read_exact_at;
 use foldhash::HashMap;
@@ -18,7 +18,8 @@ use super::{Cold, lock, record};
 use crate::Value;
 
 /// A record cannot be read, or is damaged.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("a value in the tier is unreadable: {0}")]
 pub struct Unreadable(String);
 
 impl Unreadable {
@@ -26,14 +27,6 @@ impl Unreadable {
         Unreadable(reason.to_owned())
     }
 }
-
-impl fmt::Display for Unreadable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a value in the tier is unreadable: {}", self.0)
-    }
-}
-
-impl std::error::Error for Unreadable {}
 
 /// The read of one record.
 #[derive(Debug)]

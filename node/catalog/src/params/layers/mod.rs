@@ -2,7 +2,6 @@
 
 use almandine_protocol::quoting;
 
-use std::fmt;
 use std::path::Path;
 
 use crate::params::conf::{self, ConfError, Directive, Location};
@@ -56,7 +55,8 @@ pub struct Account {
 }
 
 /// An environment variable with an invalid value.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("environment variable {variable}: {reason}")]
 pub struct EnvError {
     variable: String,
     reason: String,
@@ -361,15 +361,6 @@ impl Layers {
         Ok(())
     }
 }
-
-impl fmt::Display for EnvError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let EnvError { variable, reason } = self;
-        write!(out, "environment variable {variable}: {reason}")
-    }
-}
-
-impl std::error::Error for EnvError {}
 
 /// Recognizes the variables that Kubernetes injects for a Service named `almandine`, which share our prefix.
 fn is_service_link(name: &str, value: &str) -> bool {

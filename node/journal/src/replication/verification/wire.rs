@@ -3,8 +3,6 @@
 //! A payload is a sequence of little-endian u64 numbers and of strings. Strings and lists start with their length, and
 //! optional values with 0 or 1. A probe starts with its type, and an answer with the offset and then its type.
 
-use std::fmt;
-
 use almandine_catalog::Args;
 use almandine_protocol::write_request;
 use almandine_storage::Usage;
@@ -62,16 +60,9 @@ pub enum Answer {
 }
 
 /// A probe or an answer is invalid or unexpected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("invalid verification message")]
 pub struct Malformed;
-
-impl fmt::Display for Malformed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("invalid verification message")
-    }
-}
-
-impl std::error::Error for Malformed {}
 
 impl Probe {
     /// Returns the payload if `args` is a probe.

@@ -19,10 +19,10 @@ mod spool;
 mod stream;
 mod unsent;
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::{fmt, io};
 
 use actix::{
     Actor, ActorContext, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, Recipient,
@@ -93,45 +93,35 @@ pub(super) struct Link {
 }
 
 /// The reason that a link was closed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum LinkError {
     /// The connection failed.
+    #[error("{0}")]
     Io(io::Error),
     /// Nothing was received within `repl-timeout`.
+    #[error("timeout: nothing was acknowledged")]
     Timeout,
     /// The replica's lag exceeds `client-output-buffer-limit`, and the AOF does not cover it.
+    #[error("the replica exceeded client-output-buffer-limit")]
     TooSlow,
     /// The pending data could not be spilled to disk.
+    #[error("cannot spill its data to disk: {0}")]
     Spill(io::Error),
     /// The snapshot blocks other work, and could not be spilled for this reason.
+    #[error("its snapshot blocks other work and cannot be spilled to disk: {0}")]
     Obstructs(io::Error),
     /// The unsent data of a download or recorder occupies disk space that the node's files need.
+    #[error("the node needs the disk space of its unsent data")]
     HoldsSpace,
     /// This node's replication history has been replaced.
+    #[error("the replication history has changed")]
     HistoryChanged,
     /// The command thread cannot take a snapshot now.
+    #[error("no snapshot can be taken now")]
     NoSnapshot,
     /// The client requested only a snapshot, and has received it.
+    #[error("the requested snapshot has been sent")]
     SnapshotSent,
-}
-
-impl fmt::Display for LinkError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            LinkError::Io(error) => write!(f, "{error}"),
-            LinkError::Timeout => write!(f, "timeout: nothing was acknowledged"),
-            LinkError::TooSlow => write!(f, "the replica exceeded client-output-buffer-limit"),
-            LinkError::Spill(error) => write!(f, "cannot spill its data to disk: {error}"),
-            LinkError::Obstructs(error) => write!(
-                f,
-                "its snapshot blocks other work and cannot be spilled to disk: {error}"
-            ),
-            LinkError::HoldsSpace => write!(f, "the node needs the disk space of its unsent data"),
-            LinkError::HistoryChanged => write!(f, "the replication history has changed"),
-            LinkError::NoSnapshot => write!(f, "no snapshot can be taken now"),
-            LinkError::SnapshotSent => write!(f, "the requested snapshot has been sent"),
-        }
-    }
 }
 
 impl From<io::Error> for LinkError {

@@ -1,6 +1,6 @@
 //! Why a link to the primary fails.
 
-use std::{fmt, io};
+use std::io;
 
 use actix::MailboxError;
 use almandine_cluster::dataset::{Divergence, Source};
@@ -17,41 +17,58 @@ const UNAUTHORIZED: &str = "authentication failed; check masterauth and masterus
 const WRONG_NODE: &str = "the server at the primary's address is not the primary: ";
 
 /// The reason that a connection attempt ended.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum LinkError {
     /// The connection failed.
+    #[error("{0}")]
     Io(io::Error),
     /// Nothing was received within `repl-timeout`.
+    #[error("timeout: no data nor PING received")]
     Timeout,
     /// This replica has closed the connection to take over its primary's sample times.
+    #[error("{SAMPLE_TIMES}")]
     LocalSampleTimes,
     /// The primary is temporarily unable to serve replicas.
+    #[error("the primary is not ready: {0}")]
     NotReady(String),
     /// The primary sent an error or an unexpected reply.
+    #[error("unexpected reply: {0}")]
     Refused(String),
     /// The primary rejects the credentials, or needs some.
+    #[error("{UNAUTHORIZED}{0}")]
     Unauthorized(String),
     /// The stream or snapshot contains a command or key that this node cannot apply.
+    #[error("the primary's data is incompatible: {0}")]
     Incompatible(Incompatibility),
     /// The snapshot could not be stored.
+    #[error("cannot store the snapshot: {0}")]
     Disk(io::Error),
     /// Unreplicated writes could not be quarantined.
+    #[error("cannot quarantine unreplicated writes: {0}")]
     Quarantine(io::Error),
     /// A sync from this external server would discard data, and no operator has agreed to that.
+    #[error("{0}")]
     LacksData(String),
     /// A shard of a standby site may not start a full resync yet.
+    #[error("{0}")]
     Postponed(&'static str),
     /// The other site rejects a request of the handshake.
+    #[error("{REFUSES_LINK}: {0}")]
     Site(io::Error),
     /// The server at the primary's address is another node, or no member at all.
+    #[error("{WRONG_NODE}{0}")]
     WrongNode(String),
     /// The node has rewound its stream and may still be reloading the AOF.
+    #[error("the node is rewinding its data")]
     Rewinding,
     /// This replica has closed the connection for this reason, and connects again.
+    #[error("{0}")]
     Closed(&'static str),
     /// The role has changed.
+    #[error("the role has changed")]
     RoleChanged,
     /// The node is shutting down.
+    #[error("the node is shutting down")]
     ShuttingDown,
 }
 
@@ -80,30 +97,6 @@ impl LinkError {
             }
             error => error,
         }
-    }
-}
-
-impl fmt::Display for LinkError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (text, cause): (&str, &dyn fmt::Display) = match self {
-            Self::Io(error) => ("", error),
-            Self::LocalSampleTimes => (SAMPLE_TIMES, &""),
-            Self::Timeout => ("timeout: no data nor PING received", &""),
-            Self::NotReady(reply) => ("the primary is not ready: ", reply),
-            Self::Refused(reply) => ("unexpected reply: ", reply),
-            Self::Unauthorized(reply) => (UNAUTHORIZED, reply),
-            Self::Incompatible(cause) => ("the primary's data is incompatible: ", cause),
-            Self::Disk(error) => ("cannot store the snapshot: ", error),
-            Self::Quarantine(error) => ("cannot quarantine unreplicated writes: ", error),
-            Self::WrongNode(reply) => (WRONG_NODE, reply),
-            Self::Postponed(reason) | Self::Closed(reason) => (reason, &""),
-            Self::Site(error) => return write!(f, "{REFUSES_LINK}: {error}"),
-            Self::LacksData(reason) => (reason, &""),
-            Self::Rewinding => ("the node is rewinding its data", &""),
-            Self::RoleChanged => ("the role has changed", &""),
-            Self::ShuttingDown => ("the node is shutting down", &""),
-        };
-        write!(f, "{text}{cause}")
     }
 }
 

@@ -15,7 +15,6 @@ mod import;
 mod replace;
 mod rewrite;
 
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -109,39 +108,17 @@ const UNLISTED: &str = ".tmp";
 const TEMPORARY_BASE: &str = "temp-rewriteaof-bg-";
 
 /// An error from an operation on the AOF directory.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum LogError {
     /// The manifest is corrupt.
+    #[error("{0}: {1}")]
     Manifest(PathBuf, ManifestError),
     /// A file listed in the manifest does not exist.
+    #[error("{0} is listed in the AOF manifest but does not exist")]
     Missing(PathBuf),
     /// An I/O error, with the name of the operation and the path.
-    Io(&'static str, PathBuf, io::Error),
-}
-
-impl fmt::Display for LogError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            LogError::Manifest(path, error) => write!(f, "{}: {error}", path.display()),
-            LogError::Missing(path) => {
-                write!(
-                    f,
-                    "{} is listed in the AOF manifest but does not exist",
-                    path.display()
-                )
-            }
-            LogError::Io(operation, path, _) => write!(f, "cannot {operation} {}", path.display()),
-        }
-    }
-}
-
-impl std::error::Error for LogError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            LogError::Manifest(..) | LogError::Missing(_) => None,
-            LogError::Io(_, _, error) => Some(error),
-        }
-    }
+    #[error("cannot {0} {1}")]
+    Io(&'static str, PathBuf, #[source] io::Error),
 }
 
 impl LogError {

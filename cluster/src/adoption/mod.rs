@@ -166,7 +166,7 @@ impl AdoptedConfigs {
                 None if !is_owner(topology, node) => entry.slots.iter().next(),
                 _ => None,
             };
-            let successor = lost.and_then(|slot| Some(topology.owner(slot)?.1.primary));
+            let successor = lost.and_then(|slot| Some(topology.shards().owner(slot)?.1.primary));
             let wanted = entry.primary.or(successor);
             let role = wanted.and_then(|wanted| topology.role(wanted));
             let shard = role.and_then(Role::shard);

@@ -107,7 +107,7 @@ impl Restore {
             });
         }
         let topology = machine.topology();
-        let (first, _) = topology.owner(Slot::all().next()?)?;
+        let (first, _) = topology.shards().owner(Slot::all().next()?)?;
         // After a failover this node continues as a replica: its successor was not restored, and does not take over.
         (topology.member(myself)?.shard == first && topology.has_all_slots()).then(|| {
             machine.next_restored_replica(self.layout).or_else(|| {

@@ -11,7 +11,7 @@
 //! Raft messages and proposals from another generation are never processed. The leader of a new generation contacts the
 //! members that have not joined it; otherwise two nodes that were both forced would never find each other.
 
-use super::meet::JoinAttempt;
+use super::join::JoinAttempt;
 use super::{Effect, Machine};
 use crate::frame::Body;
 use crate::id::{ClusterId, NodeId};

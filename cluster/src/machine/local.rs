@@ -377,7 +377,7 @@ impl LocalNode {
         {
             return SlotSet::default();
         }
-        let owned = self.topology().owned();
+        let owned = self.topology().shards().owned();
         request
             .slots
             .iter()

@@ -1,5 +1,6 @@
 //! Membership changes on the Raft leader: removing members, admitting nodes and choosing voters, one change at a time.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use super::peers::Peers;
@@ -10,6 +11,7 @@ use crate::frame::Body;
 use crate::id::NodeId;
 use crate::raft::state::{JoinRequest, Membership, Proposal, Request};
 use crate::raft::{Message, RaftNode};
+use crate::record::Generation;
 use crate::switches::{Rule, test_disables};
 use crate::topology::{Admission, Change, Layout, RaftId};
 
@@ -54,6 +56,54 @@ impl MembershipQueue {
 
     pub(super) fn request_admission(&mut self, request: JoinRequest) {
         self.admissions.insert(request.admission.node, request);
+    }
+
+    /// Answers or forwards a request to join. Returns whether it was queued.
+    pub(super) fn on_join(
+        &mut self,
+        applicant: JoinRequest,
+        target_generation: Option<Generation>,
+        local: &mut LocalNode,
+        peers: &Peers,
+    ) -> bool {
+        let Admission { node, join_seq, .. } = applicant.admission;
+        let is_higher = target_generation > Some(local.identity().generation);
+        let version = local.raft().log_version();
+        let is_too_old = peers.is_older_than(node, version);
+        if local.is_joining() || !local.has_log() || is_higher || is_too_old {
+            return false;
+        }
+        if !local.raft().is_leader() {
+            if let Some(leader) = local.node_of(local.raft().leader()) {
+                let body = Body::Join {
+                    applicant,
+                    target_generation,
+                };
+                local.send(leader, body);
+            }
+            return false;
+        }
+        let member = local.member(node);
+        let is_configured = member.is_some_and(|member| local.is_in_raft_config(member.raft_id));
+        match member.map(|member| member.join_seq.cmp(&join_seq)) {
+            // The node missed its `Accepted`.
+            Some(Ordering::Equal) if is_configured => {
+                local.send_accepted(node, join_seq);
+            }
+            // A copy of an old request must not remove a live member.
+            Some(Ordering::Greater) => {}
+            // The node was removed while it was in a lower generation.
+            None if target_generation.is_some() && local.topology().has_left(node) => {
+                local.send(node, Body::RejoinRejected { join_seq });
+            }
+            // The node was admitted and has left since.
+            None if local.raft().state().has_joined(node, join_seq) => {}
+            Some(Ordering::Less | Ordering::Equal) | None => {
+                self.request_admission(applicant);
+                return true;
+            }
+        }
+        false
     }
 
     /// Returns whether the request is new.

@@ -70,7 +70,7 @@ impl MergeProgress {
             .all(|peer| self.frozen.get(peer) == Some(&applied));
         let own_shard = local.primary_shard();
         // A member without slots could complete the other cluster's layout, which would give all slots to empty nodes.
-        let may_be_first = topology.owned().is_empty()
+        let may_be_first = topology.shards().owned().is_empty()
             || own_shard.is_some_and(|shard| !shard.slots.is_empty())
             || test_disables(Rule::SlotOwnersMoveFirst)
             || test_disables(Rule::PrimariesMoveFirst);
@@ -136,7 +136,12 @@ impl Machine {
         }
         // The cluster with more than half of all slots stays, or else the one with the higher ID. The rule is coarse so
         // that both sides reach the same result, even if members or a few slots are added meanwhile.
-        let weight = |topology: &Topology| (topology.owned().len() > SLOTS / 2, topology.cluster);
+        let weight = |topology: &Topology| {
+            (
+                topology.shards().owned().len() > SLOTS / 2,
+                topology.cluster,
+            )
+        };
         let is_moving = weight(ours) < weight(theirs);
         let moving = if is_moving { ours } else { theirs };
         let staying = if is_moving { theirs } else { ours };
@@ -144,7 +149,8 @@ impl Machine {
         let has_whole = [ours, theirs]
             .iter()
             .any(|it| !it.databases().homes().is_empty());
-        let kind = (has_whole && !moving.owned().is_empty()).then_some(Refusal::MergeLosesDatabase);
+        let kind = (has_whole && !moving.shards().owned().is_empty())
+            .then_some(Refusal::MergeLosesDatabase);
         if let Some(refusal) = lost
             .map(|it| Refusal::MergeLosesSetting(it.to_string()))
             .or(kind)
@@ -187,7 +193,7 @@ impl Machine {
 /// Whether a merge would lose slots, or the state of a slot migration.
 fn conflicts(ours: &Topology, theirs: &Topology) -> bool {
     let mut shards = ours.shards().values().chain(theirs.shards().values());
-    !ours.owned().is_disjoint(&theirs.owned())
+    !ours.shards().owned().is_disjoint(&theirs.shards().owned())
         || ours
             .shards()
             .keys()

@@ -24,9 +24,10 @@
 //! | `generation` | rejoining a higher generation |
 //! | `group` | join rules for replication groups |
 //! | `inbox` | events deferred during a write |
+//! | `join` | this node's request to join another cluster |
 //! | `leader_contact` | time since the last contact with a Raft leader |
 //! | `local` | this node's identity, Raft log and outbox |
-//! | `meet` | CLUSTER MEET and the join protocol |
+//! | `meet` | CLUSTER MEET |
 //! | `membership` | admissions, removals and voter changes on the Raft leader |
 //! | `merge` | merging two clusters of several nodes |
 //! | `no_ops` | confirming changes that are already in effect |
@@ -51,6 +52,7 @@ mod forced_failover;
 mod generation;
 mod group;
 mod inbox;
+mod join;
 mod leader_contact;
 mod local;
 mod meet;
@@ -78,9 +80,10 @@ use self::departure::Departure;
 pub use self::event::{Effect, Event};
 use self::forced_failover::{ForceRequest, ForcedFailover};
 use self::inbox::Inbox;
+use self::join::JoinAttempt;
 use self::leader_contact::LeaderContact;
 use self::local::LocalNode;
-use self::meet::{JoinAttempt, Meets};
+use self::meet::Meets;
 use self::membership::MembershipQueue;
 use self::merge::MergeProgress;
 use self::no_ops::NoOps;
@@ -396,7 +399,9 @@ impl Machine {
         }
         self.tick_proposals();
         self.no_ops.tick(&mut self.local, &mut self.read_index);
-        self.tick_join();
+        let address = self.address();
+        self.join_attempt
+            .tick(&address, &mut self.merge, &mut self.local, &mut self.store);
         for (ip, bus_port) in self.meets.tick(&self.local) {
             self.dial(ip, bus_port);
         }

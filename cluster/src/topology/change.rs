@@ -189,7 +189,7 @@ impl Topology {
             Change::Settings(update) => self.update_settings(update),
             Change::Database(change) => change.apply_to(self),
             Change::AddSlots { node, slots } => self.add_slots(*node, slots),
-            Change::DelSlots { slots } => self.del_slots(slots),
+            Change::DelSlots { slots } => self.shards.del_slots(slots),
             Change::FlushSlots { node } => self.flush_slots(*node),
             Change::MarkMigrating { node, slot, to } => self.mark_migrating(*node, *slot, *to),
             Change::MarkImporting { node, slot, from } => self.mark_importing(*node, *slot, *from),
@@ -228,7 +228,7 @@ impl Topology {
         // The initial layout is obsolete once any slot has an owner.
         let is_owned = self.shards.values().any(|shard| !shard.slots.is_empty());
         self.layout = self.layout.filter(|_| !is_owned);
-        self.reconcile_migrations();
+        self.managed.migrations.reconcile(&self.shards);
         Ok(Applied::Done)
     }
 

@@ -62,7 +62,7 @@ fn check_migrations(topology: &Topology) -> Result<(), String> {
             .shards
             .get(&migration.target.shard)
             .map(|shard| shard.primary);
-        if topology.sole_owner(&migration.slots) != Ok(migration.source)
+        if topology.shards().sole_owner(&migration.slots) != Ok(migration.source)
             || target != Some(migration.target.primary)
             || migration.source.shard == migration.target.shard
         {

@@ -61,6 +61,6 @@ impl Topology {
             goal.is_paused = true;
             self.managed.goal_revision += 1;
         }
-        self.reconcile_migrations();
+        self.managed.migrations.reconcile(&self.shards);
     }
 }

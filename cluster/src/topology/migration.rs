@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-use super::{EmptyShardPolicy, Topology};
+use super::{EmptyShardPolicy, Shards, Topology};
 use crate::id::{MigrationId, NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::slot::SlotSet;
@@ -233,6 +233,98 @@ impl Migrations {
         self.copied.clear();
     }
 
+    fn create(
+        &mut self,
+        id: MigrationId,
+        slots: &SlotSet,
+        (source, target): (MigrationSide, MigrationSide),
+        at_ms: u64,
+    ) -> Result<(), Refusal> {
+        self.require_stable(slots)?;
+        if self.active.len() >= ACTIVE_MAX || slots.ranges().len() > RANGES_MAX {
+            return Err(Refusal::MigrationLimit {
+                migrations: ACTIVE_MAX,
+                ranges: RANGES_MAX,
+            });
+        }
+        self.mark_copied(target.shard, slots);
+        self.active.push(Migration {
+            id,
+            slots: slots.clone(),
+            source,
+            target,
+            phase: MigrationPhase::Pending,
+            attempts: 0,
+            last_error: None,
+            created_ms: at_ms,
+            started_ms: None,
+            updated_ms: at_ms,
+        });
+        Ok(())
+    }
+
+    fn start(
+        &mut self,
+        attempt: Attempt,
+        source: NodeId,
+        incarnation: u64,
+        at_ms: u64,
+    ) -> Result<(), Refusal> {
+        let migration = self.update(at_ms, |it| {
+            (it.id, it.phase, it.source.primary) == (attempt.id, MigrationPhase::Pending, source)
+                && it.attempts.checked_add(1) == Some(attempt.number)
+        })?;
+        migration.attempts = attempt.number;
+        migration.phase = MigrationPhase::Running { incarnation };
+        migration.started_ms.get_or_insert(at_ms);
+        Ok(())
+    }
+
+    /// Ends the attempts that the last change has invalidated, and moves ended migrations to the history.
+    pub(super) fn reconcile(&mut self, shards: &Shards) {
+        let Migrations {
+            active,
+            history,
+            copied,
+            ..
+        } = self;
+        for migration in active.iter_mut().filter(|it| it.is_active()) {
+            let (Some(source), Some(target)) = (
+                shards.get(&migration.source.shard),
+                shards.get(&migration.target.shard),
+            ) else {
+                migration.fail("the source or the target shard was removed");
+                continue;
+            };
+            let mut lost = migration.slots.clone();
+            lost.subtract(&source.slots);
+            let is_running =
+                migration.running_attempt().is_some() && !test_disables(Rule::FailoversEndAttempts);
+            if !lost.is_empty() {
+                migration.fail("the source no longer owns the slots");
+            } else if is_running && source.primary != migration.source.primary {
+                migration.interrupt("the source failed over");
+            } else if is_running && target.primary != migration.target.primary {
+                migration.interrupt("the target failed over");
+            }
+            (migration.source.primary, migration.target.primary) = (source.primary, target.primary);
+        }
+        active
+            .extract_if(.., |it| !it.is_active())
+            .for_each(|ended| history.push_front(ended));
+        history.truncate(HISTORY_MAX);
+        copied.retain(|id, slots| {
+            let Some(shard) = shards.get(id) else {
+                return false;
+            };
+            slots.subtract(&shard.slots);
+            for &slot in shard.importing.keys() {
+                slots.remove(slot);
+            }
+            !slots.is_empty()
+        });
+    }
+
     /// Returns the first active migration that `is_match` accepts, for a change at `at_ms`.
     fn update(
         &mut self,
@@ -295,14 +387,7 @@ impl Topology {
                 source,
                 incarnation,
             } => {
-                let migration = migrations.update(at_ms, |it| {
-                    (it.id, it.phase, it.source.primary)
-                        == (attempt.id, MigrationPhase::Pending, source)
-                        && it.attempts.checked_add(1) == Some(attempt.number)
-                })?;
-                migration.attempts = attempt.number;
-                migration.phase = MigrationPhase::Running { incarnation };
-                migration.started_ms.get_or_insert(at_ms);
+                migrations.start(attempt, source, incarnation, at_ms)?;
             }
             &MigrationChange::Finish {
                 attempt,
@@ -340,7 +425,7 @@ impl Topology {
             return Ok(());
         }
         self.databases().require_settled()?;
-        let source = self.sole_owner(slots)?;
+        let source = self.shards.sole_owner(slots)?;
         let target = MigrationSide {
             shard: self.migration_peer(source.shard, target)?,
             primary: target,
@@ -352,42 +437,9 @@ impl Topology {
         if let Some(&slot) = open.find(|&&slot| slots.contains(slot)) {
             return Err(Refusal::SlotOpen(slot));
         }
-        let migrations = &mut self.managed.migrations;
-        migrations.require_stable(slots)?;
-        if migrations.active.len() >= ACTIVE_MAX || slots.ranges().len() > RANGES_MAX {
-            return Err(Refusal::MigrationLimit {
-                migrations: ACTIVE_MAX,
-                ranges: RANGES_MAX,
-            });
-        }
-        migrations.mark_copied(target.shard, slots);
-        migrations.active.push(Migration {
-            id,
-            slots: slots.clone(),
-            source,
-            target,
-            phase: MigrationPhase::Pending,
-            attempts: 0,
-            last_error: None,
-            created_ms: at_ms,
-            started_ms: None,
-            updated_ms: at_ms,
-        });
-        Ok(())
-    }
-
-    /// Returns the shard that owns all of `slots`.
-    pub fn sole_owner(&self, slots: &SlotSet) -> Result<MigrationSide, Refusal> {
-        let first = slots.iter().next().ok_or(Refusal::SeveralOwners)?;
-        let (shard, owner) = self.owner(first).ok_or(Refusal::NoOwner(first))?;
-        match slots.iter().find(|&slot| !owner.slots.contains(slot)) {
-            None => Ok(MigrationSide {
-                shard,
-                primary: owner.primary,
-            }),
-            Some(slot) if self.owner(slot).is_none() => Err(Refusal::NoOwner(slot)),
-            Some(_) => Err(Refusal::SeveralOwners),
-        }
+        self.managed
+            .migrations
+            .create(id, slots, (source, target), at_ms)
     }
 
     fn transfer_ownership(
@@ -428,53 +480,5 @@ impl Topology {
             self.set_epoch(target.shard, next_epoch);
         }
         Ok(())
-    }
-
-    /// Ends the attempts that the last change has invalidated, and moves ended migrations to the history.
-    pub(super) fn reconcile_migrations(&mut self) {
-        let (
-            Migrations {
-                active,
-                history,
-                copied,
-                ..
-            },
-            shards,
-        ) = (&mut self.managed.migrations, &self.shards);
-        for migration in active.iter_mut().filter(|it| it.is_active()) {
-            let (Some(source), Some(target)) = (
-                shards.get(&migration.source.shard),
-                shards.get(&migration.target.shard),
-            ) else {
-                migration.fail("the source or the target shard was removed");
-                continue;
-            };
-            let mut lost = migration.slots.clone();
-            lost.subtract(&source.slots);
-            let is_running =
-                migration.running_attempt().is_some() && !test_disables(Rule::FailoversEndAttempts);
-            if !lost.is_empty() {
-                migration.fail("the source no longer owns the slots");
-            } else if is_running && source.primary != migration.source.primary {
-                migration.interrupt("the source failed over");
-            } else if is_running && target.primary != migration.target.primary {
-                migration.interrupt("the target failed over");
-            }
-            (migration.source.primary, migration.target.primary) = (source.primary, target.primary);
-        }
-        active
-            .extract_if(.., |it| !it.is_active())
-            .for_each(|ended| history.push_front(ended));
-        history.truncate(HISTORY_MAX);
-        copied.retain(|id, slots| {
-            let Some(shard) = shards.get(id) else {
-                return false;
-            };
-            slots.subtract(&shard.slots);
-            for &slot in shard.importing.keys() {
-                slots.remove(slot);
-            }
-            !slots.is_empty()
-        });
     }
 }

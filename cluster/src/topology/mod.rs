@@ -19,6 +19,7 @@ mod pairing;
 mod roster;
 mod settings;
 mod shard;
+mod shards;
 mod site;
 mod slots;
 #[cfg(test)]
@@ -47,16 +48,16 @@ pub use settings::{
     Setting, SettingKey, SettingKind, SettingValue, Settings, SettingsDigest, SettingsUpdate,
 };
 pub use shard::{ExternalPrimary, Shard};
+pub use shards::{Shards, SlotOperation};
 pub(crate) use site::has_moving_slots;
 pub use site::{
     Claim, MirrorState, Pair, PeerKind, PeerNode, Site, SiteCause, SiteChange, SiteRefusal,
     SiteRole, Switch, SwitchStage,
 };
-pub use slots::{EmptyShardPolicy, SlotOperation};
+pub use slots::EmptyShardPolicy;
 
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::refusal::Refusal;
-use crate::slot::Slot;
 use crate::switches::{Rule, test_disables};
 use image::SerializedTopology;
 use managed::Managed;
@@ -72,7 +73,7 @@ pub struct Topology {
     /// Not reused within a [generation](crate::record::Generation): a node that lost its log gets a new one.
     next_raft_id: RaftId,
     members: Roster,
-    shards: BTreeMap<ShardId, Shard>,
+    shards: Shards,
     /// Recently removed nodes, oldest first. Tools send CLUSTER FORGET to every node, and each must reply with success.
     departed: Vec<NodeId>,
     /// The intended numbers of shards and replicas of a new cluster; cleared once any slot has an owner.
@@ -117,7 +118,7 @@ impl Topology {
             current_epoch: 0,
             next_raft_id: 1,
             members: Roster::default(),
-            shards: BTreeMap::new(),
+            shards: Shards::default(),
             departed: Vec::new(),
             layout: None,
             managed: Managed::default(),
@@ -157,7 +158,7 @@ impl Topology {
         &self.members
     }
 
-    pub fn shards(&self) -> &BTreeMap<ShardId, Shard> {
+    pub fn shards(&self) -> &Shards {
         &self.shards
     }
 
@@ -221,12 +222,6 @@ impl Topology {
     /// Whether the heartbeats of all members take a noticeable part of a voter's core, so that it may lag behind them.
     pub(crate) fn is_very_large(&self) -> bool {
         self.members.len() > 64
-    }
-
-    /// Returns the shard that owns the slot.
-    pub fn owner(&self, slot: Slot) -> Option<(ShardId, &Shard)> {
-        let mut shards = self.shards.iter().map(|(&id, shard)| (id, shard));
-        shards.find(|(_, shard)| shard.slots.contains(slot))
     }
 
     /// Returns the Raft ID for the next admission. The leader proposes one admission at a time.
@@ -359,17 +354,14 @@ impl Topology {
         if let Some(goal) = &mut self.managed.goal {
             goal.draining.remove(&node);
         }
-        self.reconcile_migrations();
+        self.managed.migrations.reconcile(&self.shards);
     }
 
     /// Removes a shard that has no members left.
     fn remove_shard(&mut self, shard: ShardId) {
-        self.shards.remove(&shard);
+        self.shards.dissolve(shard);
         if let Some(site) = &mut self.managed.site {
             site.pairs.remove(&shard);
-        }
-        for other in self.shards.values_mut() {
-            other.clear_migrations_with(shard);
         }
     }
 }

@@ -20,48 +20,9 @@ pub enum EmptyShardPolicy {
     Replicate,
 }
 
-/// Whether a command adds or deletes slots.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SlotOperation {
-    Add,
-    Delete,
-}
-
 impl Topology {
-    /// Validates a command's slot arguments and collects them into a set.
-    ///
-    /// Duplicates must be detected here, and Redis reports the first error in argument order, so ownership is checked
-    /// here too, against the local topology. It is checked again when the change is applied.
-    pub fn collect_slots(
-        &self,
-        operation: SlotOperation,
-        requested: impl IntoIterator<Item = Slot>,
-    ) -> Result<SlotSet, Refusal> {
-        let owned = self.owned();
-        let mut slots = SlotSet::default();
-        for slot in requested {
-            match (operation, owned.contains(slot)) {
-                (SlotOperation::Add, true) => return Err(Refusal::SlotBusy(slot)),
-                (SlotOperation::Delete, false) => return Err(Refusal::SlotUnassigned(slot)),
-                _ => {}
-            }
-            if !slots.insert(slot) {
-                return Err(Refusal::SlotRepeated(slot));
-            }
-        }
-        Ok(slots)
-    }
-
-    pub(crate) fn owned(&self) -> SlotSet {
-        let mut owned = SlotSet::default();
-        for shard in self.shards.values() {
-            owned.union_with(&shard.slots);
-        }
-        owned
-    }
-
     pub(super) fn add_slots(&mut self, node: NodeId, slots: &SlotSet) -> Result<(), Refusal> {
-        let owned = self.owned();
+        let owned = self.shards.owned();
         if let Some(slot) = slots.iter().find(|&slot| owned.contains(slot)) {
             return Err(Refusal::SlotBusy(slot));
         }
@@ -80,18 +41,8 @@ impl Topology {
         Ok(())
     }
 
-    /// Adds slots to a shard.
-    ///
-    /// # Panics
-    /// If one of them has an owner.
     fn give_slots(&mut self, to: ShardId, slots: &SlotSet) {
-        assert!(
-            self.shards.values().all(|it| it.slots.is_disjoint(slots)),
-            "a slot has one owner"
-        );
-        if let Some(shard) = self.shards.get_mut(&to) {
-            shard.add_slots(slots);
-        }
+        self.shards.give_slots(to, slots);
         self.managed
             .raise_slot_revision(u64::from(!slots.is_empty()));
     }
@@ -105,17 +56,6 @@ impl Topology {
             }
             self.give_slots(own, &all);
         }
-    }
-
-    pub(super) fn del_slots(&mut self, slots: &SlotSet) -> Result<(), Refusal> {
-        let owned = self.owned();
-        if let Some(slot) = slots.iter().find(|&slot| !owned.contains(slot)) {
-            return Err(Refusal::SlotUnassigned(slot));
-        }
-        for shard in self.shards.values_mut() {
-            shard.remove_slots(slots);
-        }
-        Ok(())
     }
 
     pub(super) fn flush_slots(&mut self, node: NodeId) -> Result<(), Refusal> {
@@ -210,13 +150,7 @@ impl Topology {
             return Ok(());
         }
         let epoch = self.bumped_epoch(target)?;
-        let mut left_empty = Vec::new();
-        for (&id, shard) in &mut self.shards {
-            if id != target && !shard.slots.is_disjoint(&incoming) {
-                shard.remove_slots(&incoming);
-                left_empty.extend(shard.slots.is_empty().then_some(id));
-            }
-        }
+        let left_empty = self.shards.take_slots(&incoming);
         self.give_slots(target, &incoming);
         self.set_epoch(target, epoch);
         if emptied == EmptyShardPolicy::Replicate {
@@ -237,7 +171,7 @@ impl Topology {
         let own = self.require_primary(node, "MEET")?;
         let mut free = slots.clone();
         if !free.is_empty() {
-            free.subtract(&self.owned());
+            free.subtract(&self.shards.owned());
         }
         // If this change was applied before, the shard's current epoch is newer.
         let wanted = match self.shards[&own].epoch {

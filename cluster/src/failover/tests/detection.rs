@@ -140,12 +140,12 @@ fn reports_outstanding_pings() {
 
 #[test]
 fn messages_round_trip() {
-    let seq = SeqNo {
+    let attempt = SeqNo {
         incarnation: 2,
         number: 9,
     };
     let report = Report {
-        seq,
+        seq: attempt,
         data: Some(DataState {
             position: Position {
                 epoch: 3,
@@ -176,7 +176,7 @@ fn messages_round_trip() {
     let fence = Fence {
         primary: node(1),
         epoch: 3,
-        attempt: seq,
+        attempt,
     };
     let all = [
         Message::Ping(Ping {
@@ -184,7 +184,7 @@ fn messages_round_trip() {
             claim: Some(claim),
         }),
         Message::Pong(Pong {
-            ping_seq: seq,
+            ping_seq: attempt,
             is_lease_granted: true,
             report,
         }),
@@ -194,10 +194,7 @@ fn messages_round_trip() {
             silence_ms: 7,
         }),
         Message::Unfence(fence),
-        Message::Switchover(SwitchoverMessage::Paused {
-            attempt: seq,
-            position,
-        }),
+        Message::Switchover(SwitchoverMessage::Paused { attempt, position }),
     ];
     for message in all {
         let frame = Frame {

@@ -74,7 +74,11 @@ fn waits_for_all_nodes() {
         let machine = net.machine(number);
         assert!(!machine.is_current() && !machine.is_leader());
         assert!(
-            machine.topology().owner(5.try_into().unwrap()).is_some(),
+            machine
+                .topology()
+                .shards()
+                .owner(5.try_into().unwrap())
+                .is_some(),
             "the topology from the file is visible"
         );
         assert!(

@@ -296,7 +296,11 @@ fn meet_keeps_slots_of_both_nodes() {
         "each node learns its IP from the other"
     );
     for (number, slot) in [(1, 50u16), (2, 150)] {
-        let owner = net.machine(1).topology().owner(slot.try_into().unwrap());
+        let owner = net
+            .machine(1)
+            .topology()
+            .shards()
+            .owner(slot.try_into().unwrap());
         assert_eq!(owner.unwrap().1.primary, node(number));
     }
 }

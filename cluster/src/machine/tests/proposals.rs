@@ -27,6 +27,7 @@ fn owner(net: &Net, number: u8, slot: u16) -> NodeId {
     let topology = net.machine(number).topology();
     let slot = slot.try_into().expect("the slot number is valid");
     topology
+        .shards()
         .owner(slot)
         .expect("the slot has an owner")
         .1
@@ -207,7 +208,7 @@ fn changes_that_arrive_while_a_node_records_its_departure_are_refused() {
     net.tick(200);
     let topology = net.machine(forgotten).topology();
     assert_eq!(topology.members().len(), 1);
-    assert!(topology.owned().is_empty(), "{topology:?}");
+    assert!(topology.shards().owned().is_empty(), "{topology:?}");
 }
 
 #[test]

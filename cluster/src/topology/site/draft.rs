@@ -304,7 +304,7 @@ impl Draft {
             return;
         };
         site.pairs.retain(|id, _| self.0.shards.contains_key(id));
-        for (&id, shard) in &mut self.0.shards {
+        for (&id, shard) in self.0.shards.iter_mut() {
             let source = site.counterpart(id).first().filter(|_| site.is_standby());
             shard.external_primary = source.map(|node| node.address.clone());
             if site.is_standby() && site.pairs.contains_key(&id) {

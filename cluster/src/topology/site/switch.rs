@@ -94,7 +94,7 @@ impl Draft {
         let ids = self.0.shards.keys().copied();
         let needed: BTreeSet<ShardId> = ids.filter(|&id| self.0.holds_data(id)).collect();
         let is_stable = !has_moving_slots(&self.0);
-        let owned = self.0.owned();
+        let owned = self.0.shards().owned();
         let site = self.site_mut()?;
         site.require_synced_slots()?;
         let switch = &mut site.switch;

@@ -171,7 +171,7 @@ fn encoding_is_that_of_version_one_until_a_feature_is_used() {
         topology.current_epoch,
         topology.next_raft_id,
         topology.members(),
-        topology.shards(),
+        &topology.shards.0,
         &topology.departed,
     );
     let released = rmp_serde::to_vec(&fields).unwrap();

@@ -59,7 +59,7 @@ fn slots_are_added_once_and_deleted_once() {
     assert_eq!(ranges, [0..=0, 2..=5460]);
     apply_ok(&mut topology, Change::FlushSlots { node: node(1) });
     apply_ok(&mut topology, Change::FlushSlots { node: node(1) });
-    assert!(topology.owner(slot(0)).is_none());
+    assert!(topology.shards().owner(slot(0)).is_none());
 }
 
 #[test]
@@ -67,7 +67,9 @@ fn reports_slot_errors_in_argument_order() {
     let mut topology = cluster(1);
     apply_ok(&mut topology, add(1, &[(0, 5460)]));
     let collect = |operation, numbers: &[u16]| {
-        let set = topology.collect_slots(operation, numbers.iter().copied().map(slot));
+        let set = topology
+            .shards()
+            .collect_slots(operation, numbers.iter().copied().map(slot));
         set.map(|set| set.ranges())
     };
     use SlotOperation::{Add, Delete};
@@ -154,7 +156,10 @@ fn assignment_ends_migration_and_bumps_epoch() {
     assert_eq!(topology.shards()[&shard(2)].epoch, 1);
     apply_ok(&mut topology, Change::BumpEpoch { node: node(1) });
     apply_ok(&mut topology, assign(2, 5, 2, EmptyShardPolicy::Replicate));
-    assert_eq!(topology.owner(slot(5)).map(|(id, _)| id), Some(shard(2)));
+    assert_eq!(
+        topology.shards().owner(slot(5)).map(|(id, _)| id),
+        Some(shard(2))
+    );
     let (first, second) = (&topology.shards()[&shard(1)], &topology.shards()[&shard(2)]);
     assert_eq!(
         (first.epoch, second.epoch, topology.current_epoch),

@@ -54,7 +54,7 @@ fn reference_route(
     let Some(&(slot, first, _)) = keys.first() else {
         return "OK".to_owned();
     };
-    let Some((owner, shard)) = topology.owner(slot) else {
+    let Some((owner, shard)) = topology.shards().owner(slot) else {
         return "Down(NotServed)".to_owned();
     };
     let is_mine = role == Some(Role::Primary(owner));
@@ -121,7 +121,10 @@ fn migrating_topology(rng: &mut Rng, seed: u64) -> Topology {
             node,
             slots: [slot].into_iter().collect(),
         });
-        let owner = topology.owner(slot).map(|(_, shard)| shard.primary);
+        let owner = topology
+            .shards()
+            .owner(slot)
+            .map(|(_, shard)| shard.primary);
         let _ = topology.apply(&Change::MarkMigrating {
             node: owner.unwrap_or(node),
             slot,
@@ -231,7 +234,7 @@ fn views_agree_across_nodes() {
             // The routing table must agree with the topology.
             let routing = view(node).routing(State::Ok, WhenDown::default());
             for slot in Slot::all().step_by(7).chain((0..24).map(slot)) {
-                let owner = topology.owner(slot).map(|(id, _)| id);
+                let owner = topology.shards().owner(slot).map(|(id, _)| id);
                 assert_eq!(routing.owner(slot).map(|entry| entry.shard), owner);
                 let is_primary = owner.is_some_and(|id| topology.shards()[&id].primary == node);
                 assert_eq!(routing.owns(slot), is_primary);

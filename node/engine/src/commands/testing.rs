@@ -8,7 +8,9 @@ use almandine_acl::Login;
 use almandine_catalog::events::Class;
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, Flags, index};
-use almandine_datatypes::{Changes, Origin};
+use almandine_datatypes::Changes;
+// The unit tests of that crate are a second build of it, with another `Origin`.
+pub use almandine_datatypes::Origin;
 use almandine_protocol::quoting::unquote;
 use almandine_protocol::reply::Version;
 use almandine_protocol::{Reply, Span};

@@ -34,13 +34,17 @@ pub(super) fn delslotsrange(call: &mut NodeCall<'_>) -> CommandResult {
 
 fn add(call: &mut NodeCall<'_>, requested: Vec<Slot>) -> CommandResult {
     let node = require_cluster_mode(call)?;
-    let slots = topology(call)?.collect_slots(SlotOperation::Add, requested);
+    let slots = topology(call)?
+        .shards()
+        .collect_slots(SlotOperation::Add, requested);
     let slots = slots.map_err(refusal_error)?;
     propose(call, Change::AddSlots { node, slots })
 }
 
 fn delete(call: &mut NodeCall<'_>, requested: Vec<Slot>) -> CommandResult {
-    let slots = topology(call)?.collect_slots(SlotOperation::Delete, requested);
+    let slots = topology(call)?
+        .shards()
+        .collect_slots(SlotOperation::Delete, requested);
     let slots = slots.map_err(refusal_error)?;
     propose(call, Change::DelSlots { slots })
 }
@@ -102,7 +106,7 @@ fn unknown_peer(call: &NodeCall<'_>) -> CommandError {
 
 /// Returns whether `node` is the primary of the shard that owns `slot`.
 fn owns(call: &NodeCall<'_>, node: NodeId, slot: Slot) -> Result<bool, CommandError> {
-    let owner = topology(call)?.owner(slot);
+    let owner = topology(call)?.shards().owner(slot);
     Ok(owner.is_some_and(|(_, shard)| shard.primary == node))
 }
 
@@ -137,7 +141,7 @@ fn assign(call: &mut NodeCall<'_>, by: NodeId, slot: Slot) -> CommandResult {
         )));
     }
     // As in Redis, the owner cancels the migration of an empty slot by assigning it to itself.
-    let owner = topology(call)?.owner(slot);
+    let owner = topology(call)?.shards().owner(slot);
     let is_migrating =
         owner.is_some_and(|(_, it)| it.primary == by && it.migrating.contains_key(&slot));
     if is_migrating && to == by && !has_keys {

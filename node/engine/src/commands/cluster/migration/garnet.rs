@@ -39,6 +39,7 @@ pub(in crate::commands) fn migrate_slots(call: &mut NodeCall<'_>, keyword: usize
     let topology = topology(call)?;
     if let Some(slot) = slots.iter().find(|&slot| {
         topology
+            .shards()
             .owner(slot)
             .is_none_or(|(_, it)| it.primary != myself)
     }) {
@@ -142,7 +143,11 @@ fn slotstate(call: &mut NodeCall<'_>) -> CommandResult {
             .cluster_mode_view()
             .is_some_and(|view| view.routing.is_migrating_or_importing(slot));
     // Garnet's notation: `x` unassigned, `=` stable, `>` migrating, `<` importing.
-    let state = match topology.owner(slot).map(|(_, shard)| shard.primary) {
+    let state = match topology
+        .shards()
+        .owner(slot)
+        .map(|(_, shard)| shard.primary)
+    {
         None => format!("{slot} x "),
         Some(owner) if !is_moving => format!("{slot} = {owner}"),
         Some(owner) if owner == myself => format!("{slot} > {owner}"),

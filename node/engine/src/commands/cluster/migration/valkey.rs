@@ -53,7 +53,13 @@ fn migrateslots(call: &mut NodeCall<'_>) -> CommandResult {
     let (mut requests, mut all, mut i) = (Vec::new(), SlotSet::default(), 2);
     while i < args.len() {
         let slots = parse_slotsrange(args, &mut i)?;
-        if topology(call)?.sole_owner(&slots).map_err(error)?.primary != myself {
+        if topology(call)?
+            .shards()
+            .sole_owner(&slots)
+            .map_err(error)?
+            .primary
+            != myself
+        {
             return Err(CommandError::new("ERR Slots are not served by this node."));
         }
         if !all.is_disjoint(&slots) {

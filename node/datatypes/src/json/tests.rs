@@ -1,9 +1,7 @@
 //! Paths, side effects and replay. The transcripts cover the replies of each command.
 
-use almandine_engine::commands::testing::Fixture;
+use almandine_engine::commands::testing::{Fixture, Origin};
 use almandine_storage::Rng;
-
-use crate::Origin;
 
 const DOCUMENT: &str = r#"{"a":[1,2],"b":true,"e":[],"n":1,"max":9223372036854775807,"s":"x"}"#;
 

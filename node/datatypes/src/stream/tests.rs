@@ -1,8 +1,6 @@
 //! Tests of behaviour that recorded requests and replies cannot show: propagation and timing.
 
-use almandine_engine::commands::testing::Fixture;
-
-use crate::Origin;
+use almandine_engine::commands::testing::{Fixture, Origin};
 
 fn fixture_with(lines: &[&str]) -> Fixture {
     let mut fixture = Fixture::new();

@@ -210,7 +210,7 @@ fn refresh_durable_state(core: &mut Core) {
     let previous = std::mem::replace(&mut state.barrier, barrier);
     if barrier == Some(ReadBarrier::NoLease) && previous != barrier {
         // Writes on a new primary would never invalidate what clients have cached from this node.
-        core.invalidate_client_caches();
+        core.registries.invalidate_client_caches(&core.node.clients);
     }
 }
 

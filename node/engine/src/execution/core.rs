@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use almandine_catalog::CommandError;
 use almandine_catalog::channels;
-use almandine_catalog::channels::Kind;
 use almandine_catalog::events::Class;
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, Flags, OwnedRequest};
@@ -264,7 +263,7 @@ impl Core {
 
     /// Whether a slice has used up its time. First updates the indexes for its changes, which can cost more than those.
     pub(super) fn is_over(&mut self, slice: &TimeSlice) -> bool {
-        if self.has_indexes() {
+        if self.registries.has_indexes() {
             self.record_expired();
             self.notify_changes();
         }
@@ -279,10 +278,6 @@ impl Core {
     #[inline]
     pub(super) fn has_tier(&self) -> bool {
         self.has_tier
-    }
-
-    pub(super) fn has_indexes(&self) -> bool {
-        !self.registries.search.indexes.is_empty()
     }
 
     /// Passes a command's changes, including lazily expired keys, to the write buffer and the observers.
@@ -342,16 +337,8 @@ impl Core {
         self.node
             .indexes
             .is_rebuilding
-            .store(self.has_indexes(), Ordering::Relaxed);
+            .store(self.registries.has_indexes(), Ordering::Relaxed);
         self.node.indexes.bytes.store(0, Ordering::Relaxed);
-    }
-
-    /// Makes tracking clients drop their caches, because the keys may now be written on another node.
-    pub(super) fn invalidate_client_caches(&mut self) {
-        let ClientRegistries {
-            tracking, outgoing, ..
-        } = &mut self.registries;
-        tracking.flushed(&self.node.clients, outgoing);
     }
 
     /// Whether the dataset is available to clients.
@@ -391,55 +378,31 @@ impl Core {
 
     /// Removes all state of a disconnected client.
     pub fn remove_client(&mut self, client: u64) {
-        self.registries.watches.unwatch(client);
-        self.registries.tracking.disable(client);
-        self.registries.vector_searches.cancel(client);
-        self.registries.outgoing.monitors.remove(client);
-        self.registries.pubsub.borrow_mut().drop_client(client);
-        if let Some(waiter) = self.registries.blocked.remove(client) {
-            waiter.stop_waiting(&mut self.keyspace.dbs);
-        }
+        self.registries
+            .remove_client(client, &mut self.keyspace.dbs);
     }
 
     /// Delivers the events collected in `Changes` to WATCH, client tracking and keyspace notifications.
     pub(super) fn notify_changes(&mut self) {
-        self.registries.signal_touched_keys(
-            &mut self.keyspace.changes,
-            self.keyspace.origin,
-            &self.keyspace.dbs,
-            &self.node.clients,
-        );
-        for notification in self.keyspace.changes.take_notifications() {
-            let (pubsub, outgoing) = (
-                self.registries.pubsub.borrow(),
-                &mut self.registries.outgoing,
-            );
-            notification.publish(self.keyspace.changes.classes, &mut |channel, message| {
-                pubsub.publish(Kind::Channel, channel, message, &mut |client, bytes| {
-                    outgoing.push(client, bytes)
-                });
-            });
-        }
-    }
-
-    /// Trims the tracking table and sends broadcast invalidations at the end of a batch.
-    #[cold]
-    pub(super) fn flush_tracking(&mut self) {
-        let (clients, outgoing) = (&self.node.clients, &mut self.registries.outgoing);
-        let max_keys = self.params.tracking_table_max_keys;
+        let Keyspace {
+            changes,
+            origin,
+            dbs,
+            ..
+        } = &mut self.keyspace;
         self.registries
-            .tracking
-            .evict_to_limit(max_keys, clients, outgoing);
-        let accounts = &self.node.accounts;
-        self.registries
-            .tracking
-            .broadcast(accounts, clients, outgoing);
+            .signal_touched_keys(changes, *origin, dbs, &self.node.clients);
+        self.registries.publish_notifications(changes);
     }
 
     /// Takes the pending output for other connections.
     pub fn take_deliveries(&mut self) -> Vec<Delivery> {
         if !self.registries.tracking.is_empty() {
-            self.flush_tracking();
+            self.registries.flush_tracking(
+                &self.node.clients,
+                &self.node.accounts,
+                self.params.tracking_table_max_keys,
+            );
         }
         let deliveries = match self.has_suspended_script() && self.consistency.is_durable_primary {
             // With `ack-mode durable`, messages are sent only once the replicas have the preceding writes. Those of a

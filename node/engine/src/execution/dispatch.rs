@@ -102,7 +102,12 @@ impl Engine {
         let bytes = requests.buffer.len() + out.len() - before;
         self.prefetcher.record_batch(progress.done - first, bytes);
         if !self.core.registries.tracking.is_empty() {
-            self.core.flush_tracking();
+            let core = &mut self.core;
+            core.registries.flush_tracking(
+                &core.node.clients,
+                &core.node.accounts,
+                core.params.tracking_table_max_keys,
+            );
             out.append(self.core.registries.outgoing.current_messages());
         }
         self.core.registries.outgoing.set_current_client(None);

@@ -99,7 +99,7 @@ impl Expiry {
             return;
         }
         let slice = core.start_slice(Work::Expiry, Priority::Low);
-        let buckets = if core.has_indexes() {
+        let buckets = if core.registries.has_indexes() {
             1
         } else {
             BUCKETS_PER_STEP

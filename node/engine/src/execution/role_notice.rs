@@ -73,7 +73,7 @@ fn publish_role_change(core: &mut Core) {
 /// Notifies or disconnects blocked, subscribed and caching clients. They send no requests, so no error would reveal
 /// the failover to them.
 fn release_passive_clients(core: &mut Core) {
-    core.invalidate_client_caches();
+    core.registries.invalidate_client_caches(&core.node.clients);
     // In a cluster, blocked clients have already received CLUSTERDOWN.
     if !core.cluster.is_cluster() {
         core.role_change().release_blocked();

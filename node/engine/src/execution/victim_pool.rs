@@ -55,7 +55,7 @@ impl VictimPool {
         for _ in 0..count {
             self.next_db = (self.next_db + 1) % count;
             let db = self.next_db;
-            if let Some(candidate) = dbs[db].candidate(rng, only_volatile) {
+            if let Some(candidate) = dbs[db].sampler().candidate(rng, only_volatile) {
                 return Some((db, candidate.key().to_vec()));
             }
         }
@@ -99,7 +99,7 @@ impl VictimPool {
             let mut left = params.maxmemory_samples;
             while left > 0 {
                 let before = left;
-                for candidate in keys.candidates(rng, only_volatile).take(left) {
+                for candidate in keys.sampler().candidates(rng, only_volatile).take(left) {
                     self.consider(db, &candidate, rank(policy, &candidate));
                     left -= 1;
                 }
@@ -153,7 +153,8 @@ pub(super) fn warm_victim(
     let policy = params.maxmemory_policy;
     let mut found = Vec::new();
     for (db, keys) in dbs.iter().enumerate() {
-        let drawn = (0..DRAWS_MAX).map_while(|_| keys.candidate(rng, policy.only_volatile()));
+        let drawn =
+            (0..DRAWS_MAX).map_while(|_| keys.sampler().candidate(rng, policy.only_volatile()));
         let warm = drawn.filter(|candidate| !keys.tables.cold_keys().contains(candidate.key()));
         found.extend(
             warm.take(params.maxmemory_samples)

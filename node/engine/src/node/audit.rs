@@ -1,6 +1,6 @@
 //! Adds clients' logins, denials and commands to the audit log, and their orders to the history.
 
-use almandine_acl::{self as acl, Context};
+use almandine_acl::Context;
 use almandine_audit::{AuditLog, Event, Outcome, Policy, Record, Via, order_of, summary, text};
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, Command, CommandIndex, Handlers};

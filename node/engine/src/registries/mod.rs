@@ -19,9 +19,12 @@ pub mod watch;
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use almandine_acl::Accounts;
 use almandine_catalog::channels::Kind;
+use almandine_datatypes::Changes;
 use almandine_forwarding::recent::RecentMessages;
 use almandine_journal::journal::SampleTimes;
+use almandine_storage::Databases;
 
 pub use self::blocking::{Blocked, Waiter};
 use self::local_ttls::LocalTtls;
@@ -33,6 +36,7 @@ use self::pubsub::Subscriptions;
 pub use self::tracking::Tracking;
 use self::vector_searches::VectorSearches;
 pub use self::watch::Watches;
+use crate::clients::Clients;
 use crate::clients::restore::RestoreLock;
 
 /// Estimated bytes of the table entries for one watched key, subscription or prefix, without its name.
@@ -100,5 +104,47 @@ impl ClientRegistries {
         pubsub.publish(kind, channel, message, &mut |client, bytes| {
             outgoing.share(client, bytes);
         })
+    }
+
+    /// Publishes the keyspace notifications that `changes` has collected.
+    #[inline]
+    pub(crate) fn publish_notifications(&mut self, changes: &mut Changes) {
+        for notification in changes.take_notifications() {
+            let (pubsub, outgoing) = (self.pubsub.borrow(), &mut self.outgoing);
+            notification.publish(changes.classes, &mut |channel, message| {
+                pubsub.publish(Kind::Channel, channel, message, &mut |client, bytes| {
+                    outgoing.push(client, bytes)
+                });
+            });
+        }
+    }
+
+    pub(crate) fn has_indexes(&self) -> bool {
+        !self.search.indexes.is_empty()
+    }
+
+    /// Makes tracking clients drop their caches, because the keys may now be written on another node.
+    pub(crate) fn invalidate_client_caches(&mut self, clients: &Clients) {
+        self.tracking.flushed(clients, &mut self.outgoing);
+    }
+
+    /// Trims the tracking table and sends broadcast invalidations at the end of a batch.
+    #[cold]
+    pub(crate) fn flush_tracking(&mut self, clients: &Clients, accounts: &Accounts, max_keys: u64) {
+        let outgoing = &mut self.outgoing;
+        self.tracking.evict_to_limit(max_keys, clients, outgoing);
+        self.tracking.broadcast(accounts, clients, outgoing);
+    }
+
+    /// Removes all state of a disconnected client.
+    pub(crate) fn remove_client(&mut self, client: u64, dbs: &mut Databases) {
+        self.watches.unwatch(client);
+        self.tracking.disable(client);
+        self.vector_searches.cancel(client);
+        self.outgoing.monitors.remove(client);
+        self.pubsub.borrow_mut().drop_client(client);
+        if let Some(waiter) = self.blocked.remove(client) {
+            waiter.stop_waiting(dbs);
+        }
     }
 }

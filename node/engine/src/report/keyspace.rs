@@ -107,7 +107,10 @@ impl ClusterDatabases {
 
 /// Estimates the mean TTL in milliseconds from a sample, as Redis does.
 fn mean_ttl(db: &Db, rng: &mut Rng, now_ms: i64) -> i64 {
-    let left = db.sample_expiry_times(rng).map(|at| (at - now_ms).max(0));
+    let left = db
+        .sampler()
+        .expiry_times(rng)
+        .map(|at| (at - now_ms).max(0));
     let (sum, count) = left.fold((0i128, 0), |(sum, count), ttl| {
         (sum + i128::from(ttl), count + 1)
     });

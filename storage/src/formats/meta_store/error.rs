@@ -1,6 +1,5 @@
 //! Errors of the metadata store, which keeps a node's cluster state in the embedded database sled.
 
-use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
 

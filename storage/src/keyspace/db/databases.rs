@@ -237,10 +237,8 @@ impl Databases {
     /// may still count until its database is empty.
     pub fn rdb_version(&self) -> u32 {
         let needed = self.dbs.iter().filter(|db| !db.is_empty()).map(|db| {
-            let for_field_ttls = db.field_expiry.rdb_version();
-            let for_no_evict = (db.no_evict_count != 0).then_some(rdb::VERSION_WITH_NO_EVICT);
-            let needed = [Some(db.rdb_version), for_field_ttls, for_no_evict];
-            needed.into_iter().flatten().max().unwrap_or(rdb::VERSION)
+            let for_field_ttls = db.field_expiry.rdb_version().unwrap_or(rdb::VERSION);
+            db.census.rdb_version().max(for_field_ttls)
         });
         needed.max().unwrap_or(rdb::VERSION)
     }

@@ -1,4 +1,4 @@
-//! Bulk key operations: random sampling, active expiry and flushes.
+//! Bulk key operations: random keys, active expiry and flushes.
 //!
 //! The hash tables keep one mark bit per entry; an entry is "marked" if its key has a TTL. A "hidden" slot holds copies
 //! of keys that another shard owns, as during a slot import; clients do not see them.
@@ -6,42 +6,12 @@
 use std::mem;
 
 use super::field_expiry::FieldExpiryIndex;
-use super::{Cause, Db, Removed, VisibleKeys};
-use crate::formats::rdb;
+use super::{Cause, Census, Db, Removed, VisibleKeys};
+use crate::Rng;
 use crate::keyspace::entry::Entry;
-use crate::{Access, Rng};
 
 /// Maximum attempts to draw an eligible random key.
-const DRAWS_MAX: usize = 100;
-/// Entries sampled, starting from one random bucket.
-const SAMPLE_SIZE: usize = 16;
-/// Maximum entries examined per sample when some keys are exempt from eviction.
-const SAMPLE_SCAN_MAX: usize = 1000;
-
-/// A key that might be evicted.
-#[derive(Debug)]
-pub struct Candidate<'a> {
-    entry: &'a Entry,
-    /// Eviction score from the idle time (LRU) or frequency (LFU); higher scores are evicted first.
-    pub idleness: u64,
-}
-
-impl<'a> Candidate<'a> {
-    fn new(entry: &'a Entry, access: Access) -> Self {
-        let idleness = access.idleness(entry.access());
-        Candidate { entry, idleness }
-    }
-
-    pub fn key(&self) -> &'a [u8] {
-        self.entry.key()
-    }
-
-    /// Returns the expiry as Unix time in milliseconds.
-    pub fn expire_at(&self) -> Option<i64> {
-        self.entry.expire_at()
-    }
-}
-
+pub(super) const DRAWS_MAX: usize = 100;
 impl Db {
     /// Returns the keys that clients can see. Only a mutable borrow from [`super::Databases`] has the current time.
     pub fn visible(&self) -> VisibleKeys<'_> {
@@ -65,8 +35,7 @@ impl Db {
         self.flushes += 1;
         self.expire_cursor = 0;
         self.field_expiry = FieldExpiryIndex::default();
-        self.no_evict_count = 0;
-        self.rdb_version = rdb::VERSION;
+        self.census = Census::default();
         let tables = self.tables.empty_like();
         let tables = mem::replace(&mut self.tables, tables);
         self.waiters.signal_flushed();
@@ -97,49 +66,6 @@ impl Db {
             self.release(entry, Cause::Expiry);
         }
         count
-    }
-
-    /// Returns the expiry times of up to 32 keys. Neighbours in a hash table are unrelated, and cheaper than separate draws.
-    pub fn sample_expiry_times(&self, rng: &mut Rng) -> impl Iterator<Item = i64> {
-        const RUNS: usize = 4;
-        let runs = (0..RUNS).flat_map(|_| self.tables.marked_run(rng));
-        runs.filter_map(Entry::expire_at)
-            .take(self.expires().min(32))
-    }
-
-    /// Returns a random eviction candidate. With `volatile_only`, considers only keys with a TTL.
-    pub fn candidate(&self, rng: &mut Rng, volatile_only: bool) -> Option<Candidate<'_>> {
-        for _ in 0..DRAWS_MAX {
-            let entry = if volatile_only {
-                self.tables.random_marked(rng)
-            } else {
-                self.tables.random(rng)
-            }?;
-            if !entry.is_no_evict() {
-                return Some(Candidate::new(entry, self.mode.access));
-            }
-        }
-        None
-    }
-
-    /// Samples adjacent table entries as eviction candidates, which is cheaper than independent draws. Empty only if no
-    /// eligible key is found.
-    pub fn candidates(
-        &self,
-        rng: &mut Rng,
-        volatile_only: bool,
-    ) -> impl Iterator<Item = Candidate<'_>> {
-        let entries = self.tables.iter_from_random(rng, volatile_only);
-        let limit = if self.no_evict_count == 0 {
-            SAMPLE_SIZE
-        } else {
-            SAMPLE_SCAN_MAX
-        };
-        let entries = entries.into_iter().flatten().take(limit);
-        let entries = entries.filter(|entry| !entry.is_no_evict());
-        let entries = entries.take(SAMPLE_SIZE);
-        let entries = entries.filter(move |entry| !volatile_only || entry.expire_at().is_some());
-        entries.map(|entry| Candidate::new(entry, self.mode.access))
     }
 
     /// Removes about `limit` keys from a slot, hidden or not, and moves them to `removed`. Returns their names. `cursor` starts

@@ -3,14 +3,14 @@
 use std::mem;
 use std::ops::Range;
 
-use super::{Databases, Db};
+use super::{Census, Databases, Db};
 
 /// Some key groups of a database, between [`Db::lend`] and [`Db::take_back`].
 #[derive(Debug, Default)]
 pub struct Loan {
     groups: Range<usize>,
-    /// The lender's count at the start of the loan.
-    no_evict_count: isize,
+    /// The lender's, at the start of the loan.
+    census: Census,
 }
 
 impl Loan {
@@ -38,13 +38,12 @@ impl Db {
         lent.disposal = self.disposal.clone();
         self.tables.move_groups(groups.clone(), &mut lent.tables);
         lent.snapshot.adopt(&mut lent.tables, &self.snapshot);
-        lent.rdb_version = self.rdb_version;
-        lent.no_evict_count = self.no_evict_count;
+        lent.census = self.census;
         lent.field_expiry = self.field_expiry.lend();
         lent.labels.defer_updates();
         Loan {
             groups,
-            no_evict_count: self.no_evict_count,
+            census: self.census,
         }
     }
 
@@ -53,8 +52,7 @@ impl Db {
         let lent = &mut borrower[0];
         debug_assert!(!lent.events.are_pending());
         lent.tables.move_groups(loan.groups, &mut self.tables);
-        self.rdb_version = self.rdb_version.max(lent.rdb_version);
-        self.no_evict_count += lent.no_evict_count - loan.no_evict_count;
+        self.census.merge(loan.census, lent.census);
         self.field_expiry
             .take_back(mem::take(&mut lent.field_expiry));
         self.labels.take_back(&mut lent.labels);

@@ -145,7 +145,7 @@ impl<'d> Elements<'d, '_> {
             return Ok(self.get_mut()?.expect("key was just found"));
         }
         let value = T::default().into_value();
-        self.db.raise_rdb_version(value.as_value_ref());
+        self.db.census.record(value.as_value_ref());
         let entry = Entry::new(self.key, value, None, self.db.initial_meta());
         self.db.signal_created(self.key);
         T::from_entry(self.db.tables.insert_new(hash, entry)).ok_or(WrongType)

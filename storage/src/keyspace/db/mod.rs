@@ -7,6 +7,7 @@
 //! The hash tables keep one mark bit per entry; an entry is "marked" if its key has a TTL. The "access clock" is a
 //! key's LRU or LFU field.
 
+mod census;
 mod cold;
 mod compaction;
 mod databases;
@@ -24,6 +25,7 @@ mod mode;
 mod no_evict;
 mod prefetch;
 mod replacement;
+mod sampler;
 mod sizes;
 mod stored;
 mod strings;
@@ -33,7 +35,7 @@ mod walk;
 
 use std::mem;
 
-use crate::formats::rdb;
+use self::census::Census;
 use crate::keyspace::entry::Entry;
 use crate::keyspace::tables::{Layout, Tables};
 use crate::keyspace::tier::Unreadable;
@@ -47,11 +49,11 @@ pub use events::KeyEvents;
 pub use export::{DatasetExport, KeyUse};
 pub use field_expiry::{ExpiredFields, FieldExpiryIndex};
 pub use hidden::VisibleKeys;
-pub use iteration::Candidate;
 pub use label_index::{LabelIndex, Labelled};
 pub use loan::Loan;
 pub use lookups::{Elements, ValueType};
 pub use mode::LookupMode;
+pub use sampler::{Candidate, Sampler};
 pub use sizes::KeySize;
 pub use stored::{AnyKey, StoredKey};
 pub use waiters::Waiters;
@@ -87,10 +89,7 @@ pub struct Db {
     expire_cursor: usize,
     /// Whether `events` collects newly created keys.
     tracks_created: bool,
-    /// Number of keys exempt from eviction.
-    no_evict_count: isize,
-    /// Highest RDB version that any value has required since the database was last flushed, ignoring field TTLs.
-    rdb_version: u32,
+    census: Census,
     /// See [`Db::take_unreadable`].
     unreadable: Option<Unreadable>,
 }
@@ -166,8 +165,7 @@ impl Db {
             tracks_created: false,
             field_expiry: FieldExpiryIndex::default(),
             labels: LabelIndex::new(seed),
-            no_evict_count: 0,
-            rdb_version: rdb::VERSION,
+            census: Census::default(),
             unreadable: None,
         }
     }
@@ -292,7 +290,7 @@ impl Db {
     }
 
     fn replace(&mut self, key: &[u8], value: Value, expire_at: Option<i64>) {
-        self.raise_rdb_version(value.as_value_ref());
+        self.census.record(value.as_value_ref());
         let hash = self.prepare_write(key);
         self.field_expiry.unindex_key(&mut self.tables, hash, key);
         let generation = self.snapshot.generation();
@@ -448,15 +446,6 @@ impl Db {
     fn save_before_write_hashed(&mut self, hash: u64, key: &[u8]) {
         let entry = self.tables.get_mut_hashed(hash, key);
         self.snapshot.save(entry, self.mode.access);
-    }
-
-    /// Raises the required RDB version for a value that is about to be stored.
-    #[inline]
-    fn raise_rdb_version(&mut self, value: ValueRef<'_>) {
-        // Field TTLs are accounted for in the `field_expiry` module.
-        if let ValueRef::Array(_) | ValueRef::PathHash(_) = value {
-            self.rdb_version = self.rdb_version.max(value.rdb_version());
-        }
     }
 
     /// Returns the access clock and generation bits for a new entry.

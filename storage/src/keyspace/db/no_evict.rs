@@ -5,7 +5,7 @@ use super::Db;
 impl Db {
     /// Returns the number of keys exempt from eviction.
     pub fn no_evict_count(&self) -> usize {
-        usize::try_from(self.no_evict_count).unwrap_or(0)
+        self.census.no_evict_count()
     }
 
     /// Returns the key's no-evict flag, or `None` for a missing key. Does not record an access.
@@ -21,7 +21,7 @@ impl Db {
         let hash = self.prepare_write(key);
         if let Some(entry) = self.tables.get_mut_hashed(hash, key) {
             entry.set_no_evict(is_no_evict);
-            self.no_evict_count += if is_no_evict { 1 } else { -1 };
+            self.census.add_no_evict(if is_no_evict { 1 } else { -1 });
         }
         true
     }
@@ -54,9 +54,16 @@ mod tests {
         );
         let mut rng = Rng::new(1);
         for _ in 0..20 {
-            let chosen = db.candidate(&mut rng, false).expect("one key is evictable");
+            let chosen = db
+                .sampler()
+                .candidate(&mut rng, false)
+                .expect("one key is evictable");
             assert_eq!(chosen.key(), b"a");
-            assert!(db.candidates(&mut rng, false).all(|one| one.key() == b"a"));
+            assert!(
+                db.sampler()
+                    .candidates(&mut rng, false)
+                    .all(|one| one.key() == b"a")
+            );
         }
         let mut scanned = Vec::new();
         let mut cursor = 0;

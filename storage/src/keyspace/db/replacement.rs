@@ -11,8 +11,7 @@ impl Db {
         self.tables = other.tables;
         self.field_expiry = other.field_expiry;
         self.labels = other.labels;
-        self.no_evict_count = other.no_evict_count;
-        self.rdb_version = other.rdb_version;
+        self.census = other.census;
         self.expire_cursor = 0;
         self.waiters.signal_all(&self.tables);
     }

@@ -71,7 +71,7 @@ impl Db {
         if self.tables.get_hashed(hash, key).is_some() {
             return false;
         }
-        self.raise_rdb_version(value.as_value_ref());
+        self.census.record(value.as_value_ref());
         self.labels.track(key, value.as_value_ref());
         let encoded = self.mode.access.encode_usage(usage);
         // The current `generation` bit makes a running snapshot skip the new key.

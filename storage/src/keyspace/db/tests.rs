@@ -208,8 +208,12 @@ fn eviction_finds_every_key() {
         let mut evicted = 0;
         loop {
             let found: Vec<Candidate<'_>> = match single {
-                true => db.candidate(&mut rng, volatile_only).into_iter().collect(),
-                false => db.candidates(&mut rng, volatile_only).collect(),
+                true => db
+                    .sampler()
+                    .candidate(&mut rng, volatile_only)
+                    .into_iter()
+                    .collect(),
+                false => db.sampler().candidates(&mut rng, volatile_only).collect(),
             };
             assert!(!volatile_only || found.iter().all(|found| found.expire_at().is_some()));
             let Some(key) = found.last().map(|found| found.key().to_vec()) else {

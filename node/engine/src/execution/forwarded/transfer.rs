@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use almandine_acl::{self as acl, Context, DEFAULT_USER, Login, User};
+use almandine_acl::{Context, DEFAULT_USER, Login, User};
 use almandine_catalog::OwnedRequest;
 use almandine_catalog::channels::Kind;
 use almandine_catalog::params::PasswordHash;

@@ -273,7 +273,7 @@ fn release_observers(core: &mut Core, before: &ClusterView) {
     }
     let [old, new] = [before, &view].map(|it| it.topology.databases().homes());
     if !leaving.is_empty() || old != new {
-        core.invalidate_client_caches();
+        core.registries.invalidate_client_caches(&core.node.clients);
         let is_leaving =
             |db, key: &[u8]| old.get(db) != new.get(db) || leaving.contains(new.slot(db, key));
         core.registries.watches.invalidate_keys(is_leaving);

@@ -143,7 +143,7 @@ impl SlotTransfers {
                 .any(|slot| core.keyspace.dbs.count_in_slot(slot.into()) > 0);
             if has_lost_keys {
                 // Writes on the new owner would never invalidate what clients have cached from this node.
-                core.invalidate_client_caches();
+                core.registries.invalidate_client_caches(&core.node.clients);
             }
             core.keyspace
                 .dbs

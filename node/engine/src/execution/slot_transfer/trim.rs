@@ -123,7 +123,11 @@ pub(super) fn trim_unowned(core: &mut Core, trim: &mut Trim) {
 fn trim_slice(core: &mut Core, trim: &mut Trim) {
     let slice = core.start_slice(Work::Trim, Priority::Normal);
     // Removing one document from an index can take as long as a batch of plain keys.
-    let batch = if core.has_indexes() { 1 } else { BATCH_KEYS };
+    let batch = if core.registries.has_indexes() {
+        1
+    } else {
+        BATCH_KEYS
+    };
     let is_paired = core
         .cluster
         .cluster_view()

@@ -40,7 +40,7 @@ pub(in crate::execution) fn make_room(core: &mut Core, bytes: usize) -> Option<E
 
 /// An index takes a change of a cold key for a change of its TTL, so no value may be spilled before it is reported.
 fn report_changes(core: &mut Core) {
-    if core.has_indexes() && !core.keyspace.changes.touched.is_empty() {
+    if core.registries.has_indexes() && !core.keyspace.changes.touched.is_empty() {
         core.notify_changes();
     }
 }

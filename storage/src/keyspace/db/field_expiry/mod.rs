@@ -436,7 +436,7 @@ impl Db {
     /// Updates the indexes and the no-evict count for a removed entry.
     pub(super) fn untrack_entry(&mut self, entry: &Entry) {
         self.labels.untrack(entry);
-        self.no_evict_count -= isize::from(entry.is_no_evict());
+        self.census.add_no_evict(-isize::from(entry.is_no_evict()));
         if let Some(time) = indexed_expiry(entry) {
             let hash = self.tables.hash(entry.key());
             let slot = self.tables.table_slot(hash).unwrap_or(0);

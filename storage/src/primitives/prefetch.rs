@@ -16,8 +16,10 @@ pub fn read_ahead<T>(position: *const T) {
 /// Prefetches the start of `value`, up to where [`read_ahead`] takes over.
 #[inline]
 pub fn read_start<T: ?Sized>(value: &T) {
-    for offset in (0..size_of_val(value).min(AHEAD)).step_by(CACHE_LINE) {
-        prefetch((&raw const *value).cast::<u8>().wrapping_add(offset));
+    let start = (&raw const *value).cast::<u8>();
+    let end = start.addr() % CACHE_LINE + size_of_val(value);
+    for offset in (0..end.min(AHEAD)).step_by(CACHE_LINE) {
+        prefetch(start.wrapping_add(offset));
     }
 }
 

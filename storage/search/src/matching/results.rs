@@ -225,6 +225,17 @@ impl<'a> Results<'a> {
         Ok(row)
     }
 
+    /// Whether a row costs so little that the clock need not be read after each.
+    fn has_small_rows(&self) -> bool {
+        let is_small = |it: &&Origin| matches!(it, Origin::Key | Origin::Score | Origin::Computed);
+        self.origins.iter().all(is_small)
+            && self.plan.markup.is_empty()
+            && matches!(
+                self.plan.branches[self.branch].steps[..],
+                [Step::Arrange(_)]
+            )
+    }
+
     /// Passes up to `limit` rows to the pipeline, and returns their number.
     async fn load(
         &self,
@@ -235,6 +246,8 @@ impl<'a> Results<'a> {
         let mut count = 0;
         let access = if self.origins.iter().any(|origin| origin.needs_value()) {
             Access::Values
+        } else if self.has_small_rows() {
+            Access::Records(2 * self.scorer.passes())
         } else {
             Access::Rows
         };
@@ -269,7 +282,6 @@ impl<'a> Results<'a> {
             let (mut hits, mut ids) = (self.first(&matches, order, capacity).await?, Vec::new());
             while let Some(hit) = hits.pop() {
                 hits.refund(size(&hit));
-                matches.remove(hit.2);
                 ids.push(hit.2);
                 self.reader.space.pace.pause_after(4 * size(&hit)).await;
             }
@@ -280,8 +292,12 @@ impl<'a> Results<'a> {
                     pipeline,
                 )
                 .await?;
-            if ids.len() < capacity {
+            if missing == 0 || ids.len() < capacity {
                 break;
+            }
+            for id in ids {
+                matches.remove(id);
+                self.reader.space.pace.pause_after(size_of::<Hit>()).await;
             }
         }
         Ok(())

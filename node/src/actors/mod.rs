@@ -55,6 +55,7 @@ pub mod pubsub;
 mod rehearsal;
 pub mod replication;
 pub mod reply_gate;
+mod resp_client;
 pub mod search;
 pub mod sentinel;
 pub mod shard;

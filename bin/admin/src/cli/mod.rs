@@ -9,6 +9,7 @@ mod primary;
 mod prompt;
 mod session;
 mod syntax;
+mod transaction;
 
 use std::ffi::OsString;
 use std::io::{self, BufRead, IsTerminal, Write};

@@ -4,6 +4,7 @@ use almandine_protocol::{Value, write_request};
 use anyhow::{Context, Result, bail, ensure};
 
 use super::manual::Manual;
+use super::transaction::Transaction;
 use super::{STREAMING, Words, primary};
 use crate::client::{Address, Connection, Connector};
 use crate::output;
@@ -11,14 +12,6 @@ use crate::output;
 pub(super) const REDIRECTS_MAX: usize = 16;
 /// A script can return READONLY after it has written, and a flush must hit only the node that it was meant for.
 const NEVER_REPEATED: &[&str] = &["eval", "evalsha", "fcall", "exec", "flushall", "flushdb"];
-
-/// What a new connection would lose.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Transaction {
-    None,
-    Watching,
-    Queueing,
-}
 
 /// Which node a session uses.
 #[derive(PartialEq, Eq)]
@@ -233,26 +226,16 @@ impl Session {
         if words.is_any(&["auth", "hello", "reset", "select"]) {
             self.detour = None;
         }
-        match self.transaction {
-            Transaction::Queueing if words.is_any(&["exec", "discard"]) => {
-                self.transaction = Transaction::None
-            }
-            _ if reply.is_error() => {}
-            _ if words.is_any(&["reset"]) => {
-                (self.transaction, self.setup) = (Transaction::None, vec![words])
-            }
-            Transaction::Queueing => self.is_pinned |= words.is_any(&["select", "auth", "hello"]),
-            _ if words.is_any(&["multi"]) => self.transaction = Transaction::Queueing,
-            _ if words.is_any(&["watch"]) => self.transaction = Transaction::Watching,
-            _ if words.is_any(&["unwatch"]) => self.transaction = Transaction::None,
-            _ if words.is_any(&["select"]) => {
-                self.setup.retain(|it| !it.is_any(&["select"]));
-                self.setup.push(words);
-            }
-            _ if words.is_any(&["auth", "hello", "readonly", "readwrite"]) => {
-                self.setup.push(words)
-            }
-            _ => {}
+        if !self.transaction.track(&words, reply) {
+            let is_queued = self.is_queueing() && !reply.is_error();
+            self.is_pinned |= is_queued && words.is_any(&["select", "auth", "hello"]);
+        } else if words.is_any(&["reset"]) {
+            self.setup = vec![words];
+        } else if words.is_any(&["select"]) {
+            self.setup.retain(|it| !it.is_any(&["select"]));
+            self.setup.push(words);
+        } else if words.is_any(&["auth", "hello", "readonly", "readwrite"]) {
+            self.setup.push(words);
         }
     }
 

@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 
 use almandine_engine::execution::migrate_command::MigrationResult;
 use almandine_engine::node::effects::Migrate;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use almandine_protocol::Value;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::actors::handshake::Handshakes;
+use crate::actors::resp_client::RespClient;
 use crate::actors::stream::Stream;
 
 /// The idle timeout and the maximum number of cached connections.
@@ -22,14 +23,14 @@ const POOL_MAX: usize = 64;
 /// Bytes per write. The timeout applies to each write separately.
 const WRITE_SIZE: usize = 64 << 10;
 /// The maximum reply length in bytes.
-const LINE_MAX: usize = 64 << 10;
+const REPLY_MAX: usize = 64 << 10;
 
 /// The target's host and port, and whether it uses TLS.
 type Target = (String, String, bool);
 
 /// Idle connections, cached for later migrations.
 #[derive(Clone, Default)]
-pub(super) struct ConnectionPool(Rc<RefCell<HashMap<Target, (Stream, Instant)>>>);
+pub(super) struct ConnectionPool(Rc<RefCell<HashMap<Target, (RespClient, Instant)>>>);
 
 /// The step at which a migration failed.
 enum Failure {
@@ -49,17 +50,17 @@ struct Replies {
 }
 
 impl ConnectionPool {
-    fn take(&self, target: &Target) -> Option<Stream> {
+    fn take(&self, target: &Target) -> Option<RespClient> {
         let cached = self.0.borrow_mut().remove(target);
         cached
             .filter(|(_, since)| since.elapsed() < IDLE_TIMEOUT)
-            .map(|(stream, _)| stream)
+            .map(|(client, _)| client)
     }
 
-    fn put(&self, target: Target, stream: Stream) {
+    fn put(&self, target: Target, client: RespClient) {
         let mut cached = self.0.borrow_mut();
         if cached.len() < POOL_MAX {
-            cached.insert(target, (stream, Instant::now()));
+            cached.insert(target, (client, Instant::now()));
         }
     }
 
@@ -84,16 +85,16 @@ pub(super) async fn migrate(
         handshakes.is_some(),
     );
     let time_limit = Duration::from_millis(request.timeout_ms);
-    if let Some(stream) = pool.take(&target) {
+    if let Some(client) = pool.take(&target) {
         let mut replies = Replies::default();
-        let outcome = exchange(stream, &request, time_limit, &mut replies).await;
+        let outcome = exchange(client, &request, time_limit, &mut replies).await;
         if outcome.is_ok() || replies.seen > 0 {
             return finish(&pool, target, outcome, replies);
         }
     }
     let mut replies = Replies::default();
     let outcome = match connect(&request, time_limit, handshakes).await {
-        Ok(stream) => exchange(stream, &request, time_limit, &mut replies).await,
+        Ok(client) => exchange(client, &request, time_limit, &mut replies).await,
         // Redis reports a refused connection as a write error.
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Err(Failure::Writing),
         Err(_) => Err(Failure::Unreachable),
@@ -105,7 +106,7 @@ async fn connect(
     request: &Migrate,
     time_limit: Duration,
     handshakes: Option<Handshakes>,
-) -> io::Result<Stream> {
+) -> io::Result<RespClient> {
     let port = request.port.parse::<u16>().map_err(io::Error::other)?;
     let stream = timeout(
         time_limit,
@@ -113,45 +114,38 @@ async fn connect(
     )
     .await??;
     stream.set_nodelay(true)?;
-    match handshakes {
-        Some(handshakes) => timeout(time_limit, handshakes.dial(stream, &request.host)).await?,
-        None => Ok(Stream::plain(stream)),
-    }
+    Ok(RespClient::new(match handshakes {
+        Some(handshakes) => timeout(time_limit, handshakes.dial(stream, &request.host)).await??,
+        None => Stream::plain(stream),
+    }))
 }
 
 async fn exchange(
-    mut stream: Stream,
+    mut client: RespClient,
     request: &Migrate,
     time_limit: Duration,
     replies: &mut Replies,
-) -> Result<Stream, Failure> {
+) -> Result<RespClient, Failure> {
     for chunk in request.requests.chunks(WRITE_SIZE) {
-        let written = timeout(time_limit, stream.write_all(chunk)).await;
+        let written = timeout(time_limit, client.send(chunk)).await;
         written
             .map_err(|_| Failure::Writing)?
             .map_err(|_| Failure::Writing)?;
     }
-    let mut unread = Vec::new();
     while replies.seen < request.setup_request_count + request.keys {
-        let Some(end) = unread.iter().position(|byte| *byte == b'\n') else {
-            let read = timeout(time_limit, stream.read_buf(&mut unread)).await;
-            match read {
-                Ok(Ok(count)) if count > 0 && unread.len() < LINE_MAX => continue,
-                _ => return Err(Failure::Reading),
-            }
+        let Ok(Ok(reply)) = timeout(time_limit, client.receive(REPLY_MAX)).await else {
+            return Err(Failure::Reading);
         };
-        let line: Vec<u8> = unread.drain(..=end).collect();
-        replies.add(&line, request.setup_request_count);
+        replies.add(reply, request.setup_request_count);
     }
-    Ok(stream)
+    Ok(client)
 }
 
 impl Replies {
-    fn add(&mut self, line: &[u8], prelude: usize) {
-        let line = line.trim_ascii_end();
-        let reply = match line.strip_prefix(b"-") {
-            Some(error) => Err(String::from_utf8_lossy(error).into_owned()),
-            None => Ok(()),
+    fn add(&mut self, reply: Value, prelude: usize) {
+        let reply = match reply {
+            Value::Error(error) => Err(String::from_utf8_lossy(&error).into_owned()),
+            _ => Ok(()),
         };
         if self.seen < prelude {
             self.prelude.extend(reply.err());
@@ -165,7 +159,7 @@ impl Replies {
 fn finish(
     pool: &ConnectionPool,
     target: Target,
-    outcome: Result<Stream, Failure>,
+    outcome: Result<RespClient, Failure>,
     replies: Replies,
 ) -> MigrationResult {
     let Replies { prelude, keys, .. } = replies;
@@ -179,9 +173,9 @@ fn finish(
         .map(|key| key.is_ok() && prelude.is_empty())
         .collect();
     let error = match outcome {
-        Ok(stream) => {
-            if refused.is_none() {
-                pool.put(target, stream);
+        Ok(client) => {
+            if refused.is_none() && !client.has_surplus() {
+                pool.put(target, client);
             }
             refused
         }

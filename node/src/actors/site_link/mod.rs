@@ -6,18 +6,17 @@ use std::time::Duration;
 use almandine_catalog::params::Params;
 use almandine_cluster::topology::ExternalPrimary;
 use almandine_engine::node::Node;
-use almandine_protocol::{ReplyDecoder, Value, write_request};
+use almandine_protocol::{Value, write_request};
 use almandine_tls::{ClientFiles, ClientTls};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::dial::connect;
 use super::handshake::Handshakes;
+use super::resp_client::RespClient;
 use super::stream::Stream;
 
 /// The largest replies are the cluster-wide settings and the nodes of a large cluster.
-const REPLIES_MAX: usize = 16 << 20;
-const READ_SIZE: usize = 4096;
+const REPLY_MAX: usize = 16 << 20;
 pub(super) const LOGIN_ADVICE: &str = "(check standby-user and standby-password)";
 /// The limit for opening a connection that carries the requests of clients.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -83,9 +82,7 @@ pub(super) fn accept(reply: Value) -> io::Result<Value> {
 }
 
 /// A connection for requests. It is unusable after an error or a cancelled call.
-pub(super) struct Client {
-    stream: Stream,
-}
+pub(super) struct Client(RespClient);
 
 impl Client {
     /// Connects, and sends `login` unless that is empty.
@@ -97,9 +94,8 @@ impl Client {
     ) -> io::Result<Client> {
         let socket = connect((&to.host, to.port), &node.params().bind_source_addr).await?;
         socket.set_nodelay(true)?;
-        let mut client = Client {
-            stream: secure(node, handshakes, socket, &to.host).await?,
-        };
+        let stream = secure(node, handshakes, socket, &to.host).await?;
+        let mut client = Client(RespClient::new(stream));
         if !login.is_empty() {
             client.call(login).await?;
         }
@@ -107,7 +103,7 @@ impl Client {
     }
 
     pub(super) fn into_stream(self) -> Stream {
-        self.stream
+        self.0.into_stream()
     }
 
     pub(super) async fn call(&mut self, request: &[&[u8]]) -> io::Result<Value> {
@@ -120,29 +116,18 @@ impl Client {
         &mut self,
         requests: [&[&[u8]]; N],
     ) -> io::Result<[Value; N]> {
-        let mut bytes = Vec::with_capacity(READ_SIZE);
+        let mut bytes = Vec::new();
         for request in requests {
             write_request(request.iter().copied(), &mut bytes);
         }
-        self.stream.write_all(&bytes).await?;
-        let mut decoder = ReplyDecoder::default();
-        let mut replies = Vec::new();
-        let mut total = 0;
-        while replies.len() < N {
-            bytes.clear();
-            total += self.stream.read_buf(&mut bytes).await?;
-            if bytes.is_empty() {
-                return Err(io::Error::other("it has closed the connection"));
-            } else if total > REPLIES_MAX {
-                return Err(io::Error::other("its reply is too large"));
-            }
-            let mut unread = bytes.as_slice();
-            while !unread.is_empty() {
-                replies.extend(decoder.read(&mut unread)?.map_err(io::Error::other)?);
-            }
+        self.0.send(&bytes).await?;
+        let mut replies = [const { Value::Integer(0) }; N];
+        for reply in &mut replies {
+            *reply = self.0.receive(REPLY_MAX).await?;
         }
-        replies
-            .try_into()
-            .map_err(|_| io::Error::other("it has sent too many replies"))
+        match self.0.has_surplus() {
+            true => Err(io::Error::other("it has sent too many replies")),
+            false => Ok(replies),
+        }
     }
 }

@@ -11,6 +11,7 @@ use anyhow::{Result, anyhow, bail, ensure};
 use super::flags::Flags;
 use crate::cli::Words;
 use crate::cli::session::{REDIRECTS_MAX, next_reply};
+use crate::cli::transaction::Transaction;
 use crate::client::{Address, Connection};
 use crate::output;
 
@@ -27,8 +28,7 @@ pub(super) struct Link<'a> {
     /// The AUTH and HELLO commands that a new connection starts with.
     login: Vec<Words>,
     db: String,
-    is_queueing: bool,
-    is_watching: bool,
+    transaction: Transaction,
     /// `None` at first and after a failure. A failed command is never repeated.
     connection: Option<Connection>,
 }
@@ -64,8 +64,7 @@ impl<'a> Link<'a> {
             tls: tls.transpose()?,
             login: auth.into_iter().chain(hello).collect(),
             db: flags.db.unwrap_or(0).to_string(),
-            is_queueing: false,
-            is_watching: false,
+            transaction: Transaction::None,
             connection: None,
         };
         link.with_connection(|_| Ok(()))?;
@@ -73,7 +72,7 @@ impl<'a> Link<'a> {
     }
 
     pub(super) fn is_queueing(&self) -> bool {
-        self.is_queueing
+        self.transaction == Transaction::Queueing
     }
 
     fn node(&self) -> String {
@@ -84,7 +83,7 @@ impl<'a> Link<'a> {
     }
 
     pub(super) fn label(&self) -> String {
-        let transaction = if self.is_queueing { "(TX)" } else { "" };
+        let transaction = if self.is_queueing() { "(TX)" } else { "" };
         match self.db.as_str() {
             "0" => format!("{}{transaction}", self.node()),
             db => format!("{}[{db}]{transaction}", self.node()),
@@ -99,7 +98,7 @@ impl<'a> Link<'a> {
         let result = run(&mut connection);
         match result {
             Ok(_) => self.connection = Some(connection),
-            Err(_) => (self.is_queueing, self.is_watching) = (false, false),
+            Err(_) => self.transaction = Transaction::None,
         }
         result
     }
@@ -136,7 +135,7 @@ impl<'a> Link<'a> {
     /// Returns the reply, or `None` for a SHUTDOWN that succeeded.
     pub(super) fn call(&mut self, words: &Words) -> Result<Option<Value>> {
         // On another node, the command would run outside its transaction.
-        let may_move = self.flags.cluster && !self.is_queueing && !self.is_watching;
+        let may_move = self.flags.cluster && self.transaction == Transaction::None;
         for _ in 0..=REDIRECTS_MAX {
             let reply = self.with_connection(|connection| {
                 connection.request(&words.0)?;
@@ -169,19 +168,11 @@ impl<'a> Link<'a> {
     }
 
     fn track(&mut self, words: &Words, reply: &Value) -> Result<()> {
+        if !self.transaction.track(words, reply) {
+            return Ok(());
+        }
         match (&words.0[0].to_ascii_lowercase()[..], &words.0[1..]) {
-            (b"exec" | b"discard", []) if self.is_queueing => {
-                (self.is_queueing, self.is_watching) = (false, false)
-            }
-            _ if reply.is_error() => {}
-            (b"reset", _) => {
-                (self.is_queueing, self.is_watching) = (false, false);
-                (self.login, self.db) = (Vec::new(), "0".to_owned());
-            }
-            _ if self.is_queueing => {}
-            (b"multi", _) => self.is_queueing = true,
-            (b"watch", _) => self.is_watching = true,
-            (b"unwatch", _) => self.is_watching = false,
+            (b"reset", _) => (self.login, self.db) = (Vec::new(), "0".to_owned()),
             (b"select", [db]) => self.db = db.escape_ascii().to_string(),
             (b"auth" | b"hello", [_, ..]) => {
                 self.login.push(words.clone());

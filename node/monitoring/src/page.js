@@ -31,12 +31,13 @@ const renderHealth = (severity, label, summary) => {
 const describeDeployment = ({ node, shards, deployment: { nodes, health } }) => {
   const serving = shards.filter((shard) => shard.slots !== 0), size = pluralize(nodes.length, 'node');
   const single = serving.filter((shard) => shard.members.length === 1).length;
+  const mode = ` This node's ack-mode is ${node.ack_mode}.`;
   if (node.mode === 'cluster') {
     const risk = single > 0 ? ` ${pluralize(single, 'shard')} ${single === 1 ? 'has' : 'have'} no replica.` : '';
-    return `Cluster of ${size} in ${pluralize(serving.length, 'shard')}.${health === 'unavailable' ? '' : ' All slots are served.'}${risk}`;
+    return `Cluster of ${size} in ${pluralize(serving.length, 'shard')}.${health === 'unavailable' ? '' : ' All slots are served.'}${risk}${mode}`;
   }
   const risk = single > 0 ? ' The primary holds the only copy of the data.' : '';
-  if (node.group !== null) return `Replication group ${node.group} of ${size}.${risk}`;
+  if (node.group !== null) return `Replication group ${node.group} of ${size}.${risk}${mode}`;
   return nodes.length > 1 ? `Standalone replication with ${size} and no automatic failover.` : `Standalone node.${risk}`;
 };
 
@@ -100,16 +101,18 @@ const charts = {
   commands: chart('commands', 10, formatCount), latency: chart('latency', 10, formatMicros), memory: chart('memory', 1024, formatBytes),
 };
 const renderCharts = ({ node, deployment }) => {
-  const { history, latency, nodes } = deployment;
+  const { latency, nodes } = deployment, isDay = byId('period').value === 'day';
+  const history = isDay ? deployment.day : deployment.history;
   const events = deployment.events.map((it) => ({ ...it, text: withHost(it.text), age: Math.max(0, node.time_ms - it.at_ms) }));
-  const span = Math.min(5, Math.ceil((history[0]?.[0] || 1) / 60000)) * 60000;
+  const [unit, units, gap] = isDay ? [HOUR_MS, 24, 450000] : [60000, 5, 5000];
+  const span = Math.min(units, Math.ceil((history[0]?.[0] || 1) / unit)) * unit;
   const limits = nodes.filter((it) => it.summary?.memory).map((it) => it.summary.memory.limit);
   const limit = limits.length > 0 && limits.every(Boolean) ? `of ${formatBytes(sum(limits, (it) => it))} ` : '';
   const peak = formatCount(Math.max(0, ...history.map(([, commands]) => commands)));
-  charts.commands({ span, events, points: history.map(([age, commands]) => [age, commands]), describe: () => `peak ${peak}` });
-  charts.memory({ span, events, points: history.map(([age, , memory]) => [age, memory]), describe: () => `${limit}on ${pluralize(limits.length, 'node')}` });
+  charts.commands({ span, gap, events, points: history.map(([age, commands]) => [age, commands]), describe: () => `peak ${peak}` });
+  charts.memory({ span, gap, events, points: history.map(([age, , memory]) => [age, memory]), describe: () => `${limit}on ${pluralize(limits.length, 'node')}` });
   charts.latency({
-    span, events, points: latency.map(([age, it]) => [age, it.p99, it.p50, it.p999]),
+    span, gap, events, points: latency.map(([age, it]) => [age, it.p99, it.p50, it.p999]),
     describe: ([, , p50, p999]) => `at p99 (p50 ${formatMicros(p50)}, p99.9 ${formatMicros(p999)})`,
   });
 };
@@ -300,7 +303,7 @@ const renderDiagnosis = ({ nodes, slow, hot_keys: hotKeys, big_keys: bigKeys, cl
     time: formatTime(it.at_s * 1000), name: it.command, details: [it.name ? `${it.name} (${it.client})` : it.client], value: formatMicros(it.micros),
   }));
   list('hot-keys', hotKeys, 'No requests for keys yet.', (it) => ({
-    name: it.key, details: [`${formatCount(it.calls_per_s)} commands/s`, `${formatBytes(it.bytes_per_s)}/s`, database(it)],
+    name: it.key, details: [`${formatCount(it.calls_per_s)} command${it.calls_per_s === 1 ? '' : 's'}/s`, `${formatBytes(it.bytes_per_s)}/s`, database(it)],
     value: it.micros_per_s < 1000 ? '< 0.1 %' : `${(it.micros_per_s / 10000).toFixed(1)} %`,
   }));
   list('big-keys', bigKeys, 'No keys found.', (it) => ({
@@ -365,6 +368,7 @@ const poll = async (update, intervalMs) => {
   }
 };
 
+byId('period').addEventListener('change', () => latest && renderCharts(latest));
 byId('filter').addEventListener('input', () => latest && renderNodes(latest));
 // Clicks on a heading cycle through both directions and the default order.
 byId('columns').addEventListener('click', ({ target }) => {

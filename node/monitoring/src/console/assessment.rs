@@ -41,7 +41,10 @@ pub(super) fn assess(report: &NodeReport, nodes: &[NodeStatus]) -> Assessment {
         text: match it.subject {
             Subject::Quorum => NO_QUORUM.to_owned(),
             Subject::Slots => format!("No shard owns {}", slots(facts.unowned_slots as u64)),
-            Subject::Node(index) => describe(&nodes[index]),
+            Subject::Node(index) => match facts.nodes[index].failing_directory() {
+                Some(defect) => format!("{}. It {}", describe(&nodes[index]), defect.text),
+                None => describe(&nodes[index]),
+            },
             Subject::Defect => it.text,
             Subject::Deployment => it.text[..1].to_uppercase() + &it.text[1..],
         },

@@ -29,7 +29,7 @@ use self::site::SiteStatus;
 use self::summary::{Reply, Request, Summary};
 use self::timeline::{Event, Timeline};
 use crate::health::Phase;
-use crate::history::{History, SAMPLES, Sample};
+use crate::history::{History, SAMPLES, Series};
 
 /// Peers are polled for this long after the last request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -69,6 +69,8 @@ pub(super) struct Deployment {
     events: Vec<Event>,
     /// Age in milliseconds, commands per second and bytes in use of all nodes together, oldest first.
     history: Vec<(u64, u64, u64)>,
+    /// The same for the last day, in steps of five minutes.
+    day: Vec<(u64, u64, u64)>,
     /// Age in milliseconds and percentiles, oldest first.
     latency: Vec<(u64, Percentiles)>,
 }
@@ -122,12 +124,14 @@ impl Console {
 
     /// Returns the request for the samples of `peer` that are missing here.
     pub fn request(&self, now: Instant, peer: NodeId) -> Request {
-        let last = self
-            .peers
-            .get(&peer)
-            .and_then(|peer| peer.history.samples().next_back());
+        let history = self.peers.get(&peer).map(|peer| &peer.history);
         Request {
-            history_ms: last.map(|sample| millis(now - sample.at)),
+            history_ms: history.and_then(|it| it.recent.age(now)).map(millis),
+            day_ms: Some(
+                history
+                    .and_then(|it| it.day.age(now))
+                    .map_or(u64::MAX, millis),
+            ),
             viewer: None,
         }
     }
@@ -143,19 +147,9 @@ impl Console {
         if let Some(reading) = reply.latency {
             peer.latency.record(now, reading);
         }
-        for (age_ms, commands, memory) in reply.samples {
-            // Network delay shifts a sample that arrives twice.
-            let last = peer.history.samples().next_back().map(|last| last.at);
-            if let Some(at) = now.checked_sub(Duration::from_millis(age_ms.into()))
-                && last.is_none_or(|last| at - last > History::INTERVAL / 2)
-            {
-                peer.history.push(Sample {
-                    at,
-                    commands,
-                    memory,
-                });
-            }
-        }
+        let History { recent, day } = &mut peer.history;
+        recent.import(now, reply.samples, History::INTERVAL);
+        day.import(now, reply.day, History::DAY_INTERVAL);
     }
 
     /// Records that the release of `peer` cannot report metrics.
@@ -195,28 +189,36 @@ impl Console {
         own: &Summary,
     ) -> Deployment {
         let (nodes, members) = (self.nodes(now, report, own), report.members.as_ref());
-        let totals = self.history.samples().map(|own| {
-            let peers = self
-                .peers
-                .values()
-                .filter_map(|peer| peer.history.at(own.at, MAX_AGE));
-            let (mut commands, mut memory) = (own.commands, own.memory);
-            for sample in peers {
-                commands = commands.saturating_add(sample.commands);
-                memory = memory.saturating_add(sample.memory);
-            }
-            (millis(now - own.at), commands, memory)
-        });
         let latency = self.latency_history.iter();
         Deployment {
             assessment: assess(report, &nodes),
             site: SiteStatus::of(report),
             migrations: members.map_or_else(Vec::new, |members| migrations(members, &nodes)),
             events: self.timeline.events(report),
-            history: totals.collect(),
+            history: self.totals(now, |it| &it.recent, MAX_AGE),
+            day: self.totals(now, |it| &it.day, History::DAY_INTERVAL + MAX_AGE),
             latency: latency.map(|&(at, it)| (millis(now - at), it)).collect(),
             nodes,
         }
+    }
+
+    /// Adds to each of this node's samples those of its peers that were at most `max_age` old by then.
+    fn totals(
+        &self,
+        now: Instant,
+        series: fn(&History) -> &Series,
+        max_age: Duration,
+    ) -> Vec<(u64, u64, u64)> {
+        let totals = series(&self.history).samples().map(|own| {
+            let peers = self.peers.values();
+            let (mut commands, mut memory) = (own.commands, own.memory);
+            for sample in peers.filter_map(|peer| series(&peer.history).at(own.at, max_age)) {
+                commands = commands.saturating_add(sample.commands);
+                memory = memory.saturating_add(sample.memory);
+            }
+            (millis(now - own.at), commands, memory)
+        });
+        totals.collect()
     }
 
     fn nodes(&self, now: Instant, report: &NodeReport, own: &Summary) -> Vec<NodeStatus> {
@@ -280,7 +282,8 @@ impl Console {
                 .map(|(members, id)| vote(members, id)),
             is_older_release: peer.is_some_and(|peer| peer.is_older_release),
             summary: metrics.map(|(summary, ..)| summary.clone()),
-            commands: metrics.and_then(|(_, history, _)| Some(history.at(now, MAX_AGE)?.commands)),
+            commands: metrics
+                .and_then(|(_, history, _)| Some(history.recent.at(now, MAX_AGE)?.commands)),
             latency: metrics.and_then(|(.., latency)| latency.recent(now).percentiles()),
             member,
         }

@@ -50,6 +50,7 @@ struct Identity {
     mode: &'static str,
     /// Name of the replication group: a primary and its replicas that fail over through Raft, without cluster mode.
     group: Option<String>,
+    ack_mode: &'static str,
     /// Client address. The host part is empty if the node does not know it; the browser fills it in.
     address: String,
     uptime_s: u64,
@@ -93,7 +94,7 @@ pub fn render(
     console: &Console,
     shows_commands: bool,
 ) -> String {
-    let history = &console.history;
+    let history = &console.history.recent;
     let report = shard.map(|(report, _)| report);
     let status = Status {
         node: identity(node),
@@ -129,6 +130,7 @@ fn identity(node: &NodeReport) -> Identity {
         mode: server.mode,
         group: server.group.clone(),
         address: own.map_or_else(|| format!(":{}", server.port), announced::display),
+        ack_mode: node.params.ack_mode,
         uptime_s: server.uptime.as_secs(),
         time_ms: u64::try_from(server.time.as_millis()).unwrap_or(u64::MAX),
     }

@@ -21,9 +21,9 @@ use super::site::LinkSummary;
 use crate::console::diagnosis::{Challenge, Credentials};
 use crate::console::usage::{self, Database, Keys, Load, Memory};
 use crate::health::{self, Phase};
-use crate::history::History;
+use crate::history::{History, Point};
 
-/// Maximum size of a message. A reply with the complete history takes about 10 KB.
+/// Maximum size of a message. A reply with the complete history takes about 20 KB.
 const MESSAGE_MAX: usize = 64 << 10;
 /// Text of unbounded length is truncated to this many characters.
 pub(super) const TEXT_MAX: usize = 255;
@@ -34,6 +34,9 @@ pub(super) const TEXT_MAX: usize = 255;
 pub struct Request {
     /// The age of the oldest sample to send, or `None` for all samples.
     pub(super) history_ms: Option<u64>,
+    /// The same for the samples of the last day, but `None` requests none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) day_ms: Option<u64>,
     /// Requests [`Findings`](crate::console::diagnosis::Findings) instead. Sent only to a node whose reply had a
     /// challenge.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -46,8 +49,10 @@ pub struct Request {
 pub struct Reply {
     pub(super) summary: Summary,
     pub(super) latency: Option<Histogram>,
-    /// Age in milliseconds, commands per second and bytes in use, oldest first. Ages need no synchronized clocks.
-    pub(super) samples: Vec<(u32, u64, u64)>,
+    /// Oldest first.
+    pub(super) samples: Vec<Point>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) day: Vec<Point>,
     /// The challenge for viewers on this connection. `None` from a release that reports no findings.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub challenge: Option<Challenge>,
@@ -188,6 +193,7 @@ impl Request {
     pub fn for_viewer(credentials: Credentials) -> Request {
         Request {
             history_ms: None,
+            day_ms: None,
             viewer: Some(credentials),
         }
     }
@@ -211,15 +217,15 @@ impl Reply {
         thread: Option<&CommandThreadReport>,
         history: &History,
     ) -> Reply {
-        let samples = history.samples().filter_map(|sample| {
-            let age = millis(now - sample.at);
-            let is_wanted = request.history_ms.is_none_or(|max| age <= max);
-            is_wanted.then_some((u32::try_from(age).ok()?, sample.commands, sample.memory))
-        });
         Reply {
             summary,
             latency: thread.and_then(Histogram::of),
-            samples: samples.collect(),
+            samples: history
+                .recent
+                .export(now, request.history_ms.unwrap_or(u64::MAX)),
+            day: request
+                .day_ms
+                .map_or_else(Vec::new, |age| history.day.export(now, age)),
             challenge: None,
         }
     }

@@ -90,9 +90,30 @@ fn totals_include_the_history_from_before_the_first_poll() {
             console.record_reply(now, id(2), reply);
         }
     }
-    assert_eq!(console.peers[&id(2)].history.samples().len(), 4);
+    assert_eq!(console.peers[&id(2)].history.recent.samples().len(), 4);
     let history = view(&console, start + SECOND * 12, &report(&[])).history;
     assert_eq!((history[0], history[11]), ((11_000, 11, 101), (0, 1, 1)));
+}
+
+#[test]
+fn the_day_includes_what_peers_sampled_while_no_browser_was_open() {
+    let (mut console, mut remote, start) = (Console::default(), History::default(), Instant::now());
+    for second in 0..=3600 {
+        let now = start + SECOND * second;
+        remote.sample(now, u64::from(second) * 10, 100);
+        console.history.sample(now, u64::from(second), 1);
+    }
+    let now = start + SECOND * 3600;
+    for _ in 0..2 {
+        let request = console.request(now, id(2));
+        let reply = Reply::new(now, request, Summary::default(), None, &remote);
+        console.record_reply(now, id(2), reply);
+    }
+    let day = view(&console, now, &report(&[])).day;
+    assert_eq!(
+        (day.len(), day[0], day[11]),
+        (12, (3_300_000, 11, 101), (0, 11, 101))
+    );
 }
 
 #[test]

@@ -17,7 +17,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, Subcommand as _};
 
 use crate::garnet::{MissingDir, Origin, Replacement, SettingError, Settings, Translation};
 use crate::subcommands::Subcommand;
-use crate::{aliases, drop_in, garnet, mistakes};
+use crate::{aliases, drop_in, examples, garnet, mistakes};
 
 /// The configuration that a node starts with.
 #[derive(Debug)]
@@ -77,7 +77,9 @@ pub(crate) fn parse(args: impl Iterator<Item = OsString>) -> Result<StartupConfi
     // Only the help needs the subcommands. With them, clap would report any stray word as a subcommand.
     let matches = match node_command().try_get_matches_from(&args) {
         Err(error) if error.kind() == ErrorKind::DisplayHelp => {
-            command().try_get_matches_from(&args)?
+            let wants_all = args.iter().any(|it| it == "--help-all");
+            let help = if wants_all { command() } else { summary() };
+            help.try_get_matches_from(&args)?
         }
         parsed => parsed?,
     };
@@ -276,11 +278,32 @@ const FILE_HELP: &str = "Configuration file in redis.conf syntax. Pass `-` as th
     configuration from standard input";
 const AFTER_HELP: &str = "\
 Flags override environment variables (ALMANDINE_MAXMEMORY=1gb), which override FILE.
-Sizes accept k, kb, m, mb, g, gb. `-h` lists common parameters; `--help` lists all.";
+Sizes accept k, kb, m, mb, g, gb. `almandine COMMAND --help` describes a command.
+
+Examples:
+  almandine dev                                       Try a local group
+  almandine --dir /var/lib/almandine --appendonly     Run a single node
+  almandine almandine.conf --replication-group --cluster-seeds db1:6379 db2:6379 db3:6379
+                                                      Run one node of a group with automatic failover";
 
 /// Builds the clap definition of the command line.
 pub(crate) fn command() -> Command {
     with_subcommands(node_command())
+}
+
+/// Like [`command`], but its help has only the common parameters, each with one sentence.
+pub(crate) fn summary() -> Command {
+    command().mut_args(
+        |flag| match Params::find(flag.get_id().as_str().as_bytes()) {
+            Some((param, _)) if COMMON.contains(&param.name) => {
+                let sentence = param.doc.split(". ").next().unwrap_or_default();
+                flag.help(describe(param, sentence.trim_end_matches('.')))
+                    .help_heading("Common parameters")
+            }
+            Some(_) => flag.hide(true),
+            None => flag,
+        },
+    )
 }
 
 /// Defines the subcommands and flags, so that a first word can only be a subcommand.
@@ -289,7 +312,7 @@ pub(crate) fn command_without_file() -> Command {
 }
 
 fn with_subcommands(command: Command) -> Command {
-    Subcommand::augment_subcommands(command)
+    examples::add(Subcommand::augment_subcommands(command))
         .args_conflicts_with_subcommands(true)
         .about("A Redis-protocol server with built-in automatic failover.")
         .long_about(None)
@@ -317,6 +340,12 @@ fn node_flags() -> Command {
                 .action(ArgAction::Version)
                 .help("Print the version"),
         )
+        .arg(
+            Arg::new("help-all")
+                .long("help-all")
+                .action(ArgAction::HelpLong)
+                .help("Print help with all parameters"),
+        )
         .arg(switch(CHECK_CONFIG).help("Check FILE, the environment and the flags, and exit"))
         .args([STDIN, QUIET].map(|name| switch(name).hide(true)))
         .args(garnet::args())
@@ -328,7 +357,7 @@ fn node_flags() -> Command {
         .args(TABLE.iter().map(flag))
 }
 
-/// The parameters that `-h` lists.
+/// The parameters that `--help` lists.
 const COMMON: &[&str] = &[
     "port",
     "bind",
@@ -344,12 +373,14 @@ const COMMON: &[&str] = &[
     "cluster-primaries",
     "cluster-secret",
     "ack-mode",
+    "min-insync",
+    "endpoint-port",
     "http-port",
     "logfile",
 ];
 
-fn flag(param: &'static Param) -> Arg {
-    let mut help = param.doc.to_owned();
+fn describe(param: &Param, text: &str) -> String {
+    let mut help = text.to_owned();
     if !param.default.is_empty() {
         help.push_str(&format!(" [default: {}]", param.default));
     }
@@ -358,6 +389,10 @@ fn flag(param: &'static Param) -> Arg {
         Support::Inert(why) => help.push_str(&format!(" [no effect: {why}]")),
         Support::Refused(why) => help.push_str(&format!(" [only the default is accepted: {why}]")),
     }
+    help
+}
+
+fn flag(param: &'static Param) -> Arg {
     let synopsis = param.synopsis();
     let flag = multi_value_flag(param.name);
     let flag = match param.implicit_value {
@@ -366,9 +401,8 @@ fn flag(param: &'static Param) -> Arg {
     };
     flag.aliases(param.aliases.iter().chain(param.flags).copied())
         .value_name(synopsis)
-        .help(help)
+        .help(describe(param, param.doc))
         .help_heading(param.section)
-        .hide_short_help(!COMMON.contains(&param.name))
 }
 
 /// Defines a flag that takes any number of values, joined by [`join_flag_values`].

@@ -18,6 +18,7 @@ mod cli;
 mod dev;
 mod drill;
 mod drop_in;
+mod examples;
 mod garnet;
 mod logging;
 mod manual;

@@ -94,8 +94,7 @@ pub(crate) fn dispatch(args: &[OsString]) -> Option<ExitCode> {
         return Some(code);
     }
     if args == ["help"] {
-        // In the long help, hundreds of parameters scroll the subcommands off the screen.
-        let printed = cli::command().print_help();
+        let printed = cli::summary().print_help();
         return Some(printed.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS));
     }
     Some(match parse_with_host(word, args) {

@@ -85,15 +85,23 @@ impl fmt::Display for Event {
                 took_ms,
                 ..
             } => {
+                // A primary that steps down has been failing for a while, so this is not the length of an outage.
+                let start = match cause {
+                    Cause::Automatic => "the last contact",
+                    _ => "the request",
+                };
                 let cause = match (cause, reason) {
                     (Cause::Forced, _) => "forced by an operator",
                     (Cause::Takeover, _) => "takeover without a quorum",
                     (_, Some(reason)) => reason,
-                    (Cause::Automatic, None) => "primary unreachable",
+                    (Cause::Automatic, None) => "automatic; only the nodes involved know the cause",
                     (Cause::Planned, None) => "planned switchover",
                     (Cause::Shutdown, None) => "primary shutdown",
                 };
-                write!(f, "Failover from {from} to {to} in {took_ms} ms: {cause}")
+                write!(
+                    f,
+                    "Failover from {from} to {to}, {took_ms} ms after {start}: {cause}"
+                )
             }
             Event::Quarantine {
                 node,

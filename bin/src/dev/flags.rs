@@ -9,7 +9,8 @@ pub(super) const PORT_MAX: u16 = 55_000;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// Run a cluster of three primaries with one replica each, instead of a group of three nodes
+    /// Run a cluster of three primaries with one replica each, instead of a primary with two replicas. Both also
+    /// have a witness
     #[arg(long = "cluster")]
     pub(super) is_cluster: bool,
     /// Directory for data and logs, kept between runs; by default a temporary one, removed on exit

@@ -190,9 +190,9 @@ fn print_summary(options: &Options, nodes: &[DevNode], dir: &Path, elapsed: Dura
     let addresses: Vec<String> = nodes.iter().map(|node| node.address.to_string()).collect();
     let primary = nodes.iter().find(|node| node.state == State::Primary);
     let primary = primary.expect("ready nodes include a primary");
-    // A replica's page stays available when the primary is killed.
+    // A replica's console stays available when the primary is killed.
     let replica = nodes.iter().find(|node| node.state != State::Primary);
-    let page = ports(options).http(replica.unwrap_or(primary).address.port());
+    let console = ports(options).http(replica.unwrap_or(primary).address.port());
     let description = match options.is_cluster {
         true => "Cluster (3 primaries, 3 replicas, 1 witness)".to_owned(),
         false => format!(
@@ -210,11 +210,11 @@ fn print_summary(options: &Options, nodes: &[DevNode], dir: &Path, elapsed: Dura
         format!("  connect    redis-cli -p {endpoint}"),
         format!("  primary    {}", primary.address),
         format!("  nodes      {}", addresses.join(" ")),
-        format!("  page       http://127.0.0.1:{page}/"),
+        format!("  console    http://127.0.0.1:{console}/"),
         format!("  fail over  {KILL_COMMAND} {}", primary.pid),
         format!("  data, logs {}", dir.display()),
         "Clients of the URL stay connected through a failover.".to_owned(),
-        "Ctrl-C stops all nodes. A killed node restarts after 5 s. Failovers are shown below."
+        "Ctrl-C stops all nodes. A killed node restarts after 5 s. Role changes are shown below."
             .to_owned(),
     ];
     print_line(&lines.join("\n"));

@@ -90,10 +90,11 @@ impl DevNode {
             let event = match self.state {
                 State::Primary => match last_primary.take() {
                     Some(port) => format!(
-                        "is now primary (failover from port {port}); to fail over again, {KILL_COMMAND} {}",
+                        "is now primary (in place of port {port}); to fail over, {KILL_COMMAND} {}",
                         self.pid
                     ),
-                    None => "is primary".to_owned(),
+                    // It reports its former role until it learns of a promotion.
+                    None => "responds, and stays primary unless it has been replaced".to_owned(),
                 },
                 State::Replica(port) => format!("replicates from port {port}"),
                 State::Disconnected => "is waiting for a primary".to_owned(),

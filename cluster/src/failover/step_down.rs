@@ -43,7 +43,7 @@ impl Impairment {
     pub fn describe(self) -> &'static str {
         match self {
             Impairment::Stalled => "a command thread is blocked by a command, a script or the disk",
-            Impairment::Disk => "the disk does not accept writes, or the tier fails",
+            Impairment::Disk => "a disk is full, hangs or fails",
             Impairment::Isolated => "no replica reaches the primary's data port",
         }
     }

@@ -134,6 +134,14 @@ pub struct NodeFacts {
     pub vitals: Vitals,
 }
 
+impl NodeFacts {
+    /// Returns the error that explains why the node is impaired, if it has found one.
+    pub fn failing_directory(&self) -> Option<&Defect> {
+        let mut defects = self.vitals.defects.iter();
+        defects.find(|it| self.state == State::Impaired && it.kind == DefectKind::Directory)
+    }
+}
+
 pub struct Facts {
     pub lacks_quorum: bool,
     pub spare_voters: Option<usize>,
@@ -351,6 +359,8 @@ fn check(&(applies, text, remedy): &Risk, facts: &Facts, list: ListNames) -> Opt
 fn defects_and_disks(facts: &Facts) -> impl Iterator<Item = Finding> {
     let defects = facts
         .defects()
+        // `diagnose` has reported that one.
+        .filter(|&(at, it)| facts.nodes[at].failing_directory() != Some(it))
         .map(|(at, it)| (&facts.nodes[at], it.text.clone(), it.kind.remedy()));
     let disks = facts.nodes.iter().filter_map(|node| {
         let disk = node.vitals.disk.filter(|it| it.shortfall > 0)?;
@@ -367,7 +377,7 @@ fn defects_and_disks(facts: &Facts) -> impl Iterator<Item = Finding> {
     })
 }
 
-fn diagnose(node: &NodeFacts, lacks_quorum: bool) -> Option<(&'static str, &'static str)> {
+fn diagnose(node: &NodeFacts, lacks_quorum: bool) -> Option<(&str, &'static str)> {
     Some(match node.state {
         State::Up => return None,
         State::NoQuorum if lacks_quorum => return None,
@@ -399,9 +409,16 @@ fn diagnose(node: &NodeFacts, lacks_quorum: bool) -> Option<(&'static str, &'sta
             "has too few replicas to accept writes",
             "Start a replica, or lower min-insync or min-replicas-to-write.",
         ),
-        State::Impaired => (
+        State::Impaired if let Some(defect) = node.failing_directory() => {
+            (&defect.text, defect.kind.remedy())
+        }
+        State::Impaired if node.owns_keys => (
             "has a failing disk or a stuck command, or no replica reaches it",
             "Check its log and its free disk space, and the logs of its replicas.",
+        ),
+        State::Impaired => (
+            "has a failing disk or a stuck command",
+            "Check its log and its free disk space.",
         ),
         State::Unreachable => (
             "cannot be queried",

@@ -162,7 +162,7 @@ fn shows_a_failover_and_an_exit() {
     wait_until("the failover is accepted", || {
         dev.connect("primary").line("FAILOVER").unwrap() == Value::ok()
     });
-    dev.expect_events(&["is now primary (failover from port", "replicates from port"]);
+    dev.expect_events(&["is now primary (in place of port", "replicates from port"]);
     dev.kill_as_suggested();
     dev.expect_events(&["has exited"]);
     dev.interrupt();
@@ -176,7 +176,7 @@ fn a_client_of_the_url_outlives_the_suggested_kill() {
     assert_eq!(client.line("INCR visits").unwrap(), Value::Integer(1));
     dev.kill_as_suggested();
     assert_eq!(client.line("INCR visits").unwrap(), Value::Integer(2));
-    dev.expect_events(&["is now primary (failover from port"]);
+    dev.expect_events(&["is now primary (in place of port"]);
     dev.interrupt();
 }
 

@@ -39,6 +39,7 @@ fn help_manual_and_completions_list_every_subcommand() {
             "{}",
             run.out
         );
+        assert!(name == "service" || run.out.contains("Examples:"), "{name}");
         assert!(dir.path(&format!("almandine-{name}.1")).exists(), "{name}");
     }
     assert!(almandine(&["help", "check"]).out.contains("--data"));

@@ -24,7 +24,7 @@ pub(crate) struct CommonFlags {
     #[arg(long, value_name = "SECONDS", default_value_t = 3600)]
     timeout: u32,
     /// Do nothing unless this environment variable is set. For hooks that also run before an installation
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", hide = true)]
     only_if_env: Option<String>,
     #[command(flatten)]
     target: Target,

@@ -26,7 +26,7 @@ pub(super) struct SlowClient {
     pub(super) input_bytes: u64,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(super) struct ErrorCount {
     pub(super) total: u64,
     /// Since the previous reading, if there is one.

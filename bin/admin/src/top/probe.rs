@@ -43,6 +43,12 @@ pub(super) struct SlowCommand {
 }
 
 impl SlowCommand {
+    /// Whether it is one of the requests that this program repeats. On a slow host they would displace the others.
+    fn is_poll(&self) -> bool {
+        let name = self.text.split(' ').next().unwrap_or_default();
+        ["info", "latency", "slowlog", "diagnose"].contains(&&*name.to_ascii_lowercase())
+    }
+
     fn parse(entry: Value, now_seconds: u64) -> Option<SlowCommand> {
         let [
             _,
@@ -166,13 +172,15 @@ impl Probe {
         });
         self.counters = counters;
 
-        let slow = self.unless_refused(connection.call(&["SLOWLOG", "GET", "10"]))?;
+        let slow = self.unless_refused(connection.call(&["SLOWLOG", "GET", "64"]))?;
         self.reading.denies_slow_log = slow.is_none();
         self.reading.slow = slow
             .and_then(Value::elements)
             .into_iter()
             .flatten()
             .filter_map(|entry| SlowCommand::parse(entry, now_seconds))
+            .filter(|it| !it.is_poll())
+            .take(10)
             .collect();
         let causes = self.poll_causes(&mut connection, !is_replica, wants_hot_keys);
         self.unless_refused(causes)?;

@@ -72,7 +72,8 @@ pub(super) enum Column {
     Rest(&'static str, u16),
 }
 
-/// Lays out a table for a panel of `width`. Columns are left out in the order of `optional` until the others fit.
+/// Lays out a table for a panel of `width`. Columns are left out in the order of `optional` until the others fit,
+/// but those without any value first.
 pub(super) fn table<const N: usize>(
     columns: [Column; N],
     optional: &[&str],
@@ -93,7 +94,11 @@ pub(super) fn table<const N: usize>(
             Column::Number(title, width) | Column::Rest(title, width) => (index, title, width),
         })
         .collect();
-    for dropped in optional {
+    let is_empty = |&&(index, title, _): &&(usize, &str, u16)| {
+        optional.contains(&title) && rows.iter().all(|row| row[index].content == "-")
+    };
+    let empty = Vec::from_iter(shown.iter().filter(is_empty).map(|it| it.1));
+    for dropped in empty.iter().chain(optional) {
         let needed = shown
             .iter()
             .map(|(.., width)| width + COLUMN_GAP)

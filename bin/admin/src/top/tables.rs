@@ -1,11 +1,14 @@
 //! The tables of nodes, commands and the causes of slowness.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::ops::Add;
 
 use ratatui::style::{Color, Stylize};
 use ratatui::text::Span;
 use ratatui::widgets::Table;
 
+use super::causes::ErrorCount;
 use super::probe::{History, Reading};
 use super::sampler::Snapshot;
 use super::style::Column::{Number, Rest, Text};
@@ -255,29 +258,28 @@ pub(super) fn slow_clients(snapshot: &Snapshot, width: u16) -> Listing {
 }
 
 pub(super) fn errors(snapshot: &Snapshot, width: u16) -> Listing {
-    let mut errors: Vec<_> = snapshot
-        .nodes()
-        .flat_map(|(node, reading)| reading.causes.errors.iter().map(move |it| (node, it)))
-        .collect();
+    let mut sums: BTreeMap<&str, ErrorCount> = BTreeMap::new();
+    for (code, count) in snapshot.nodes().flat_map(|(_, it)| &it.causes.errors) {
+        let sum = sums.entry(code).or_default();
+        sum.total = sum.total.saturating_add(count.total);
+        sum.per_second = sum
+            .per_second
+            .into_iter()
+            .chain(count.per_second)
+            .reduce(f64::add);
+    }
+    let mut errors = Vec::from_iter(sums);
     if errors.is_empty() {
         return Err("No error replies.");
     }
-    errors.sort_by_key(|(_, (_, it))| {
-        Reverse((it.per_second.unwrap_or(0.0).ceil() as u64, it.total))
-    });
-    let rows = errors.into_iter().map(|(node, (code, count))| {
+    errors.sort_by_key(|(_, it)| Reverse((it.per_second.unwrap_or(0.0).ceil() as u64, it.total)));
+    let rows = errors.into_iter().map(|(code, count)| {
         [
             text(code),
             or_dash(count.per_second.map(amount)).red(),
             text(amount(count.total as f64)),
-            text(&node.address).dim(),
         ]
     });
-    let columns = [
-        Rest("ERROR", 11),
-        Number("PER S", 6),
-        Number("TOTAL", 6),
-        Text("NODE"),
-    ];
-    Ok(table(columns, &["NODE"], rows.collect(), width))
+    let columns = [Rest("ERROR", 11), Number("PER S", 6), Number("TOTAL", 6)];
+    Ok(table(columns, &[], rows.collect(), width))
 }

@@ -384,7 +384,7 @@ fn unknown_parameter(name: &str) -> String {
         ),
         (None, Some(known)) => format!("{}; did you mean '{known}'?", ParamError::UNKNOWN),
         (None, None) => format!(
-            "{}; {REMOVE_HINT} (--help lists all parameters)",
+            "{}; {REMOVE_HINT} (--help-all lists all parameters)",
             ParamError::UNKNOWN
         ),
     }

@@ -152,7 +152,7 @@ fn invalid_line_reports_reason() {
         ("maxmemry 1gb", "did you mean 'maxmemory'?"),
         (
             "xyzzy 1",
-            "Bad directive or wrong number of arguments; remove this setting (--help lists all parameters)",
+            "Bad directive or wrong number of arguments; remove this setting (--help-all lists all parameters)",
         ),
         (
             "sentinel monitor a 127.0.0.1 6379 2",

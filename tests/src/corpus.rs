@@ -13,7 +13,6 @@ use crate::contents::{
 use crate::differential::Requests;
 use crate::process::Identity;
 use crate::resp::encode_request;
-use crate::simulation;
 
 /// Makes the inputs of one fuzz target.
 pub type Inputs = fn() -> Vec<Vec<u8>>;
@@ -119,7 +118,8 @@ fn payloads() -> Vec<Vec<u8>> {
 
 /// Returns cluster bus frames from simulated clusters, one of each kind and length.
 pub fn bus_frames() -> Vec<Vec<u8>> {
-    let frames = (0..8).flat_map(|seed| simulation::frames(seed).expect("simulation passes"));
+    let frames =
+        (0..8).flat_map(|seed| almandine_control_plane::frames(seed).expect("simulation passes"));
     let by_shape = frames.map(|bytes| {
         let frame = Frame::from_bytes(&bytes).expect("generated frame is valid");
         ((frame.body.name(), bytes.len()), bytes)

@@ -1,4 +1,4 @@
-//! Almandine's process harness, transcript tests, differential tests, simulator and benchmarks.
+//! Almandine's process harness, transcript tests, differential tests and benchmarks.
 //!
 //! ```text
 //!   resp.rs          a RESP client that exposes the raw bytes
@@ -20,7 +20,6 @@
 //!   clients/         runs client libraries through failovers and slot migrations
 //!   crash_images/    the metadata store on a disk that loses unsynced writes
 //!   golden.rs        the data directories of earlier releases
-//!   simulation/      cluster state machines with simulated clocks, disks and network
 //!   contents/        comparable dumps of servers and RDB files
 //!   corpus.rs        seed inputs for the fuzzers
 //!   exposition.rs    a strict parser for the Prometheus text format
@@ -55,7 +54,6 @@ pub mod resync_faults;
 pub mod scaling;
 pub mod scrapes;
 mod seed;
-pub mod simulation;
 pub mod sys;
 pub mod tier;
 pub mod transcript;

@@ -9,7 +9,7 @@
 
 use almandine_catalog::Group;
 use almandine_engine::commands::{Command, table};
-use almandine_tests::process::{Server, ServerBuilder};
+use almandine_tests::process::{Directory, Server, ServerBuilder};
 use almandine_tests::resp::Protocol;
 use almandine_tests::transcript::{Report, Runner, directory, selected_files};
 
@@ -35,7 +35,7 @@ fn run_on_almandine(protocol: Protocol, args: &[&str]) {
             for file in selected_files() {
                 runner
                     .rewrite_file(&file)
-                    .expect("the transcript is writable");
+                    .unwrap_or_else(|error| panic!("{error}"));
             }
         }
     });
@@ -82,6 +82,19 @@ fn newer_peers_match() {
         for protocol in Protocol::BOTH {
             run_all(ServerBuilder::new(server.clone()), protocol);
         }
+    }
+}
+
+#[test]
+fn only_unconfirmed_sections_take_our_replies() {
+    let mut runner = Runner::open(ServerBuilder::new(Server::Almandine)).expect("the node starts");
+    let dir = Directory::new();
+    let file = dir.path("ping.conv");
+    for (mark, is_updated) in [("", true), ("# confirmed redis-7.4\n", false)] {
+        std::fs::write(&file, format!("# resp2\n{mark}> PING\n< +OTHER\n")).unwrap();
+        assert_eq!(runner.rewrite_file(&file).is_ok(), is_updated);
+        let text = std::fs::read_to_string(&file).unwrap();
+        assert_eq!(text.contains("+PONG"), is_updated, "{text}");
     }
 }
 

@@ -15,7 +15,6 @@ mod pressure;
 mod replacements;
 mod scaling;
 mod scrapes;
-mod simulate;
 mod soak;
 mod tier;
 mod transcripts;
@@ -30,9 +29,9 @@ const HELP: &str = "\
 Test tools: cargo run -p almandine-tests -- TOOL ... (help: this text)
 Benchmarks: cargo bench -p almandine-tests -- help
 
-transcripts FILE-OR-DIR... [--server PATH] [--resp 2|3] [--update]
+transcripts FILE-OR-DIR... [--server PATH] [--resp 2|3] [--update] [--confirm]
     Runs transcripts against the server at PATH (default: Almandine), in RESP2 and RESP3 unless --resp selects one.
-    --update records that server's replies in the files.
+    --update records that server's replies in the files. --confirm marks the sections that it matches.
 ";
 
 /// Runs the tool that `args` name.
@@ -63,7 +62,6 @@ pub(crate) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         Some((tool, args)) if tool == "scrapes" => scrapes::run(args),
         Some((tool, args)) if tool == "clients" => clients::run(args),
         Some((tool, args)) if tool == "soak" => soak::run(args),
-        Some((tool, args)) if tool == "simulate" => simulate::run(args),
         Some((tool, args)) if tool == "crash-images" => crash_images::run(args),
         Some((tool, args)) if tool == "meta-store-kills" => crash_images::run_kills(args),
         Some((tool, args)) if tool == "meta-store-writer" => crash_images::run_writer(args),
@@ -96,7 +94,6 @@ fn help() -> String {
         scrapes::HELP,
         soak::HELP,
         crash_images::HELP,
-        simulate::HELP,
     ]
     .concat()
 }

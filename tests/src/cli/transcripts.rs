@@ -13,7 +13,7 @@ use super::Failure;
 use almandine_tests::flags::Flags;
 
 pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &["update"])?;
+    let mut flags = Flags::parse(args, &["update", "confirm"])?;
     let server = match flags.optional::<PathBuf>("server")? {
         Some(path) => Server::at(path),
         None => Server::Almandine,
@@ -24,11 +24,14 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         Some(3) => vec![Protocol::Resp3],
         Some(other) => return Err(format!("--resp {other}: expected 2 or 3")),
     };
-    let update = flags.switch("update");
+    let (update, confirm) = (flags.switch("update"), flags.switch("confirm"));
     let files = files(&flags.finish()?)?;
     let mut runner = Runner::open(ServerBuilder::new(server)).map_err(|error| error.to_string())?;
     if update {
-        rewrite(&files, &mut runner)?;
+        rewrite(&files, |file| runner.rewrite_file(file))?;
+    }
+    if confirm {
+        rewrite(&files, |file| runner.confirm_file(file))?;
     }
     let mut report = Report::default();
     for protocol in protocols {
@@ -56,9 +59,12 @@ fn files(paths: &[String]) -> Result<Vec<PathBuf>, Failure> {
     }
 }
 
-fn rewrite(files: &[PathBuf], runner: &mut Runner) -> Result<(), Failure> {
+fn rewrite(
+    files: &[PathBuf],
+    mut change: impl FnMut(&Path) -> std::io::Result<bool>,
+) -> Result<(), Failure> {
     for file in files {
-        match runner.rewrite_file(file) {
+        match change(file) {
             Ok(true) => eprintln!("rewritten: {}", file.display()),
             Ok(false) => {}
             Err(error) => return Err(format!("{}: {error}", file.display())),

@@ -8,6 +8,8 @@ use super::words;
 use crate::process::Identity;
 use crate::resp::Protocol;
 
+pub(super) const CONFIRMED: &str = "confirmed ";
+
 /// A parsed file.
 #[derive(Debug)]
 pub struct Transcript {
@@ -25,6 +27,8 @@ pub struct Section {
     pub title: String,
     /// The protocol that its header names.
     pub protocol: Protocol,
+    /// The peer that last gave these replies, from `# confirmed redis-7.4`.
+    pub(super) confirmed_by: Option<String>,
     /// Rules from both the file header and the section.
     pub(super) skip_rules: Vec<SkipRule>,
     pub(super) steps: Vec<Step>,
@@ -162,7 +166,7 @@ impl Section {
         )
     }
 
-    fn missing_expectation(&self) -> Option<(usize, &[Vec<u8>])> {
+    pub(super) fn missing_expectation(&self) -> Option<(usize, &[Vec<u8>])> {
         self.steps
             .iter()
             .enumerate()
@@ -227,6 +231,14 @@ impl Parser<'_> {
             self.open_section(protocol, title);
             return Ok(());
         }
+        if let Some(server) = text.strip_prefix(CONFIRMED).filter(|it| !it.contains(' ')) {
+            let section = self
+                .sections
+                .last_mut()
+                .ok_or("only a section can be confirmed")?;
+            section.confirmed_by = Some(server.to_owned());
+            return Ok(());
+        }
         let Some(skip_rule) = skip_rule(text)? else {
             return Ok(());
         };
@@ -241,6 +253,7 @@ impl Parser<'_> {
         self.sections.push(Section {
             title: title.to_owned(),
             protocol,
+            confirmed_by: None,
             skip_rules: self.file_skip_rules.clone(),
             steps: Vec::new(),
             span: (self.at, self.lines.len()),

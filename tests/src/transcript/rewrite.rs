@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::file::{Action, Section, Step, Transcript};
+use super::file::{Action, CONFIRMED, Section, Step, Transcript};
 use super::reply_text::Comparison;
 use super::session::{StepReply, run_section};
 use crate::process::ServerProcess;
@@ -81,6 +81,8 @@ impl Edits {
         copied.replies(section, replies);
         let (start, end) = section.span;
         let mut copy = copied.lines(lines, start, end);
+        // The peer has confirmed only the RESP2 replies.
+        copy.retain(|line| !line.starts_with(&format!("# {CONFIRMED}")));
         let header = match section.title.as_str() {
             "" => "# resp3".to_owned(),
             title => format!("# resp3: {title}"),

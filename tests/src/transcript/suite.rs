@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::file::Transcript;
+use super::file::{CONFIRMED, Section, Transcript};
 use super::rewrite::rewritten;
 use super::session::is_disconnect;
 use crate::process::{Identity, ServerBuilder, ServerProcess, StartError};
@@ -101,14 +101,55 @@ impl Runner {
     }
 
     /// Updates the file at `path` with this server's replies. Returns whether it changed.
+    ///
+    /// # Errors
+    /// If Almandine's replies would replace or extend those of a section that a peer has confirmed.
     pub fn rewrite_file(&mut self, path: &Path) -> io::Result<bool> {
         let transcript = Transcript::read(path).map_err(io::Error::other)?;
-        let text = rewritten(&transcript, &self.server).map_err(io::Error::other)?;
-        let changed = fs::read_to_string(path)? != text;
-        if changed {
-            fs::write(path, text)?;
+        for section in &transcript.sections {
+            if let Some(peer) = &section.confirmed_by
+                && self.identity.family == "almandine"
+                && !self.matches(section)?
+            {
+                return Err(io::Error::other(format!(
+                    "{}:{}: {peer} has confirmed other replies; update from a peer, or remove that line",
+                    path.display(),
+                    section.span.0 + 1
+                )));
+            }
         }
-        Ok(changed)
+        replace(
+            path,
+            &rewritten(&transcript, &self.server).map_err(io::Error::other)?,
+        )
+    }
+
+    /// Records this server in each section of the file whose replies it gives. Returns whether the file changed.
+    pub fn confirm_file(&mut self, path: &Path) -> io::Result<bool> {
+        if self.identity.family == "almandine" {
+            return Err(io::Error::other("only a peer can confirm a transcript"));
+        }
+        let transcript = Transcript::read(path).map_err(io::Error::other)?;
+        let (mut lines, prefix) = (transcript.lines.clone(), format!("# {CONFIRMED}"));
+        for section in transcript.sections.iter().rev() {
+            if section.skip_reason(&self.identity).is_none() && self.matches(section)? {
+                let ((start, end), mark) = (section.span, format!("{prefix}{}", self.identity));
+                match lines[start..end]
+                    .iter_mut()
+                    .find(|it| it.starts_with(&prefix))
+                {
+                    Some(line) => *line = mark,
+                    None => lines.insert(start + 1, mark),
+                }
+            }
+        }
+        replace(path, &(lines.join("\n") + "\n"))
+    }
+
+    fn matches(&self, section: &Section) -> io::Result<bool> {
+        let is_complete = section.missing_expectation().is_none();
+        let check = || section.check(section.protocol, self.server.address());
+        Ok(is_complete && check().map_err(io::Error::other)?.is_empty())
     }
 
     /// Returns the server's log.
@@ -135,6 +176,15 @@ impl Runner {
                 .push(format!("cannot restart the server: {error}")),
         }
     }
+}
+
+/// Returns whether the file changed.
+fn replace(path: &Path, text: &str) -> io::Result<bool> {
+    let is_changed = fs::read_to_string(path)? != text;
+    if is_changed {
+        fs::write(path, text)?;
+    }
+    Ok(is_changed)
 }
 
 /// Returns the transcript files at or below `path`, sorted.

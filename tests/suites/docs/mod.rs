@@ -1,4 +1,4 @@
 //! The manual.
 
 mod examples;
-mod tables_and_links;
+pub(crate) mod tables_and_links;

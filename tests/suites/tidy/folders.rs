@@ -1,4 +1,4 @@
-//! Checks that modules in the `node` packages follow the layering in `docs/architecture.md`.
+//! Checks that the folders of a crate follow the layering in `docs/architecture.md`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,17 +11,20 @@ const FILES: &str = "*.rs";
 /// A row of the layering table.
 struct Layers {
     folder: String,
-    /// Layer names, highest first.
-    names: Vec<String>,
+    /// The layers, highest first. Folders of one layer may use each other.
+    layers: Vec<Vec<String>>,
 }
 
 impl Layers {
-    /// Parses a row of the form ``| `folder` | `a` → `b` |``.
+    /// Parses a row of the form ``| `folder` | `a` → `b` ↔ `c` |``.
     fn parse_row(row: &str) -> Option<Layers> {
-        let mut quoted = row.split('`').skip(1).step_by(2).map(str::to_owned);
-        let folder = quoted.next().filter(|_| row.contains(" → "))?;
-        let names = quoted.collect();
-        Some(Layers { folder, names })
+        let quoted =
+            |text: &str| Vec::from_iter(text.split('`').skip(1).step_by(2).map(str::to_owned));
+        let (folder, layers) = row.split_once(" | ").filter(|_| row.contains(" → "))?;
+        Some(Layers {
+            folder: quoted(folder).pop()?,
+            layers: layers.split(" → ").map(quoted).collect(),
+        })
     }
 
     /// Returns the layer of a workspace-relative file or module path.
@@ -31,15 +34,17 @@ impl Layers {
         let name = first.trim_end_matches(".rs");
         match root().join(&self.folder).join(name).is_dir() {
             true => Some(name),
-            // The engine's root re-exports these modules of a lower crate.
-            false if ["journal", "quarantine", "replication"].contains(&name) => None,
             false => (!["lib", "mod"].contains(&name)).then_some(FILES),
         }
     }
 
     /// Returns an error for each reference from `source` to a higher layer.
     fn violations(&self, source: &Source) -> Vec<String> {
-        let rank = |name: &str| self.names.iter().position(|known| known == name);
+        let rank = |name: &str| {
+            self.layers
+                .iter()
+                .position(|it| it.iter().any(|known| known == name))
+        };
         let Some(own) = self.layer_of(&source.path) else {
             return Vec::new();
         };
@@ -109,7 +114,7 @@ fn modules_depend_only_on_lower_layers() {
     for layers in &listed {
         let actual = product().filter_map(|source| layers.layer_of(&source.path));
         let actual: BTreeSet<&str> = actual.collect();
-        let names = layers.names.iter().map(String::as_str);
+        let names = layers.layers.iter().flatten().map(String::as_str);
         assert_eq!(actual, names.collect(), "the folders of {}", layers.folder);
         errors.extend(product().flat_map(|source| layers.violations(source)));
     }

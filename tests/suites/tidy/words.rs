@@ -95,7 +95,7 @@ fn sources_use_standard_terms() {
 #[test]
 fn manual_and_status_page_use_standard_terms() {
     let mut found = Vec::new();
-    for page in crate::docs::manual_pages() {
+    for page in crate::docs::tables_and_links::manual_pages() {
         let name = page.strip_prefix(root()).expect("a page in the workspace");
         let text = fs::read_to_string(&page).expect("a text file");
         found.extend(violations(&name.to_string_lossy(), &text));

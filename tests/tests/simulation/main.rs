@@ -1,4 +1,4 @@
-//! Deterministic simulation of the cluster state machine. `almandine-tests simulate` runs more schedules.
+//! Deterministic simulation of the cluster state machine. `almandine-control-plane` runs more schedules.
 //!
 //! A schedule is one simulated run, determined by its seed. A rule is a safety check of the server that the simulator
 //! can disable.
@@ -6,12 +6,12 @@
 mod meta_store;
 
 use almandine_cluster::switches::{RULES, Rule};
-use almandine_tests::simulation::{
+use almandine_control_plane::{
     Summary, failover_after_faults, form_group, grow_and_lose_zone, idle, lose_every_set_of_nodes,
     run_many, run_seed,
 };
 
-/// Fixed for reproducibility; the `simulate` tool explores new seeds.
+/// Fixed for reproducibility; `almandine-control-plane` explores new seeds.
 const SEEDS: std::ops::Range<u64> = 1000..3_000;
 
 #[test]
@@ -21,7 +21,7 @@ fn every_schedule_is_safe_and_converges() {
     assert!(stats.planned > 20 && stats.freezes > 500, "{stats:?}");
     if let Some((seed, reason)) = failures.first() {
         panic!(
-            "{} schedules failed, the first: {reason}\nto reproduce: cargo run -p almandine-tests -- simulate --schedules 1 --seed {seed}",
+            "{} schedules failed, the first: {reason}\nto reproduce: cargo run -p almandine-control-plane -- --schedules 1 --seed {seed}",
             failures.len()
         );
     }

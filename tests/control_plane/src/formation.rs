@@ -28,7 +28,7 @@ struct Formation {
     served: BTreeMap<usize, (ShardId, SlotSet)>,
 }
 
-pub(super) fn run(seed: u64, rng: Rng) -> Result<World, String> {
+pub(crate) fn run(seed: u64, rng: Rng) -> Result<World, String> {
     let mut formation = Formation {
         world: World::new(seed, &[Kind::Data; HOSTS]),
         rng,

@@ -9,7 +9,7 @@ use almandine_storage::Rng;
 use super::invariants::GenerationId;
 
 #[derive(Debug, Default)]
-pub(super) struct PromotionChecker {
+pub(crate) struct PromotionChecker {
     /// Each shard with slots, at each revision of its in-sync set.
     known: BTreeMap<(GenerationId, ShardId, u64), ShardState>,
     /// Nodes that have ever been sent a TAKEOVER.
@@ -24,11 +24,11 @@ struct ShardState {
 }
 
 impl PromotionChecker {
-    pub(super) fn force(&mut self, node: NodeId) {
+    pub(crate) fn force(&mut self, node: NodeId) {
         self.forced.insert(node);
     }
 
-    pub(super) fn check(
+    pub(crate) fn check(
         &mut self,
         generation: GenerationId,
         topology: &Topology,
@@ -82,7 +82,7 @@ impl PromotionChecker {
 }
 
 /// Returns a random promotion or in-sync set change for `node`'s shard. It may be stale by the time it commits.
-pub(super) fn random_change(rng: &mut Rng, topology: &Topology, node: NodeId) -> Option<Change> {
+pub(crate) fn random_change(rng: &mut Rng, topology: &Topology, node: NodeId) -> Option<Change> {
     let shard = topology.role(node)?.shard()?;
     let state = topology.shards().get(&shard)?;
     if rng.below(3) == 0 {

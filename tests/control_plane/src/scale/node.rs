@@ -13,8 +13,8 @@ use almandine_cluster::machine::{Effect, Machine, NodeOptions};
 use almandine_cluster::topology::{Address, Attempt, Confirmed, Kind, MigrationChange};
 use almandine_storage::Rng;
 
-use crate::simulation::runtime::unix_ms;
-use crate::simulation::world::address;
+use crate::runtime::unix_ms;
+use crate::world::address;
 
 pub(super) struct Node {
     pub(super) id: NodeId,

@@ -12,28 +12,28 @@ const BEFORE_MS: u64 = 500;
 
 /// An acknowledged write.
 #[derive(Debug)]
-pub(super) struct Acked {
-    pub(super) at: u64,
+pub(crate) struct Acked {
+    pub(crate) at: u64,
     /// The host that acknowledged it.
-    pub(super) by: usize,
-    pub(super) generation: GenerationId,
+    pub(crate) by: usize,
+    pub(crate) generation: GenerationId,
     /// If set, only an operator's forced failover may lose the write.
-    pub(super) is_durable: bool,
+    pub(crate) is_durable: bool,
     /// The replicas connected at the time.
-    pub(super) replicas: BTreeSet<usize>,
+    pub(crate) replicas: BTreeSet<usize>,
 }
 
 /// The host that serves a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ServingPrimary {
-    pub(super) host: usize,
-    pub(super) generation: GenerationId,
-    pub(super) epoch: u64,
+pub(crate) struct ServingPrimary {
+    pub(crate) host: usize,
+    pub(crate) generation: GenerationId,
+    pub(crate) epoch: u64,
 }
 
 /// Tracks acknowledged writes and the faults that may excuse their loss.
 #[derive(Debug, Default)]
-pub(super) struct DurabilityChecker {
+pub(crate) struct DurabilityChecker {
     shards: BTreeMap<ShardId, BTreeMap<u64, Acked>>,
     /// Shards in which a TAKEOVER was run, which permits loss.
     forced: BTreeSet<ShardId>,
@@ -41,41 +41,41 @@ pub(super) struct DurabilityChecker {
     faults: BTreeMap<usize, Vec<(u64, u64)>>,
     /// Each shard's last serving primary, and its read count.
     last_primaries: BTreeMap<ShardId, (ServingPrimary, u64)>,
-    pub(super) acknowledged: u64,
-    pub(super) lost: u64,
+    pub(crate) acknowledged: u64,
+    pub(crate) lost: u64,
 }
 
 impl DurabilityChecker {
-    pub(super) fn acknowledge(&mut self, shard: ShardId, write: u64, acked: Acked) {
+    pub(crate) fn acknowledge(&mut self, shard: ShardId, write: u64, acked: Acked) {
         self.acknowledged += 1;
         self.shards.entry(shard).or_default().insert(write, acked);
     }
 
     /// Returns how many shards have acknowledged a write after `time`.
-    pub(super) fn shards_written_after(&self, time: u64) -> usize {
+    pub(crate) fn shards_written_after(&self, time: u64) -> usize {
         let latest = self.shards.values().filter_map(|it| it.last_key_value());
         latest.filter(|(_, acked)| acked.at > time).count()
     }
 
     /// Returns whether a TAKEOVER was run in any shard.
-    pub(super) fn has_takeovers(&self) -> bool {
+    pub(crate) fn has_takeovers(&self) -> bool {
         !self.forced.is_empty()
     }
 
     /// Records a TAKEOVER.
-    pub(super) fn force(&mut self, shard: ShardId) {
+    pub(crate) fn force(&mut self, shard: ShardId) {
         self.forced.insert(shard);
     }
 
     /// Marks the shard's acknowledged writes as non-durable.
-    pub(super) fn downgrade(&mut self, shard: ShardId) {
+    pub(crate) fn downgrade(&mut self, shard: ShardId) {
         for acked in self.shards.entry(shard).or_default().values_mut() {
             acked.is_durable = false;
         }
     }
 
     /// Records that a host lost `writes` in a power failure. Only durable mode guarantees that they survive.
-    pub(super) fn record_unsynced(&mut self, shard: ShardId, writes: &[u64]) {
+    pub(crate) fn record_unsynced(&mut self, shard: ShardId, writes: &[u64]) {
         let acked = self.shards.entry(shard).or_default();
         for write in writes {
             acked
@@ -84,7 +84,7 @@ impl DurabilityChecker {
         }
     }
 
-    pub(super) fn record_fault(&mut self, host: usize, from: u64, to: u64) {
+    pub(crate) fn record_fault(&mut self, host: usize, from: u64, to: u64) {
         self.faults.entry(host).or_default().push((from, to));
     }
 
@@ -104,7 +104,7 @@ impl DurabilityChecker {
 
     /// Checks a read from `server`, which holds `log`. `descends_from` tests whether its generation contains everything
     /// committed in another.
-    pub(super) fn check(
+    pub(crate) fn check(
         &mut self,
         shard: ShardId,
         server: ServingPrimary,
@@ -147,7 +147,7 @@ impl DurabilityChecker {
     }
 
     /// Returns whether `log` contains every acknowledged write that is still tracked.
-    pub(super) fn has_all(&self, shard: ShardId, log: &[u64]) -> bool {
+    pub(crate) fn has_all(&self, shard: ShardId, log: &[u64]) -> bool {
         let mut acked = self.shards.get(&shard).into_iter().flatten();
         acked.all(|(write, _)| log.binary_search(write).is_ok())
     }

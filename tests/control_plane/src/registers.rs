@@ -15,7 +15,7 @@ const FIRST: u16 = 16_000;
 const COUNT: u64 = 5;
 
 #[derive(Debug, Default)]
-pub(super) struct Registers {
+pub(crate) struct Registers {
     registers: BTreeMap<Slot, Register>,
 }
 
@@ -44,7 +44,7 @@ struct Acknowledged {
 
 impl Registers {
     /// Returns the next proposal for `host`, unless the register has a request outstanding.
-    pub(super) fn next(
+    pub(crate) fn next(
         &mut self,
         host: usize,
         client: u64,
@@ -82,7 +82,7 @@ impl Registers {
     }
 
     /// Records a reply given at index `applied` of `generation`.
-    pub(super) fn on_reply(
+    pub(crate) fn on_reply(
         &mut self,
         client: u64,
         outcome: &Result<Applied, Refusal>,
@@ -110,7 +110,7 @@ impl Registers {
     }
 
     /// Marks the host's pending requests as in doubt.
-    pub(super) fn crashed(&mut self, host: usize) {
+    pub(crate) fn crashed(&mut self, host: usize) {
         for register in self.registers.values_mut() {
             if register
                 .pending
@@ -124,7 +124,7 @@ impl Registers {
 
     /// Checks that `topology` reflects the acknowledged states. `descends_from` tests whether its generation contains
     /// everything committed in another.
-    pub(super) fn check(
+    pub(crate) fn check(
         &self,
         topology: &Topology,
         (generation, applied): (GenerationId, u64),
@@ -138,7 +138,7 @@ impl Registers {
                 true => applied >= acknowledged.applied,
                 false => descends_from(acknowledged.generation),
             };
-            if must_know && topology.owner(slot).is_some() != acknowledged.is_owned {
+            if must_know && topology.shards().owner(slot).is_some() != acknowledged.is_owned {
                 return Err(format!(
                     "slot {slot:?} contradicts the state acknowledged at index {} of {:?}, in {generation:?} at {applied}",
                     acknowledged.applied, acknowledged.generation

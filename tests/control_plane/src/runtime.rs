@@ -17,20 +17,20 @@ use super::data::Data;
 use super::transfer::{Export, Import};
 
 /// Returns the wall clock at a simulated time.
-pub(super) fn unix_ms(true_ms: u64) -> u64 {
+pub(crate) fn unix_ms(true_ms: u64) -> u64 {
     1_700_000_000_000 + true_ms
 }
 
 /// A monotonic clock with an offset and drift.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Clock {
-    pub(super) offset_ms: u64,
+pub(crate) struct Clock {
+    pub(crate) offset_ms: u64,
     /// Positive if the clock runs fast.
-    pub(super) drift_ppm: i64,
+    pub(crate) drift_ppm: i64,
 }
 
 impl Clock {
-    pub(super) fn now(self, true_ms: u64) -> Now {
+    pub(crate) fn now(self, true_ms: u64) -> Now {
         let drift = true_ms as i64 * self.drift_ppm / 1_000_000;
         Now {
             ms: (self.offset_ms + true_ms).saturating_add_signed(drift),
@@ -41,52 +41,52 @@ impl Clock {
 
 /// A node's failover and replication state.
 #[derive(Debug)]
-pub(super) struct NodeRuntime {
-    pub(super) clock: Clock,
+pub(crate) struct NodeRuntime {
+    pub(crate) clock: Clock,
     /// Absent while it runs.
-    pub(super) driver: Option<Box<Driver>>,
-    pub(super) detector: DetectorDriver,
+    pub(crate) driver: Option<Box<Driver>>,
+    pub(crate) detector: DetectorDriver,
     myself: Option<NodeId>,
     /// The role that the data plane has.
-    pub(super) data_role: Option<DataRole>,
-    pub(super) awaits_seeds: bool,
+    pub(crate) data_role: Option<DataRole>,
+    pub(crate) awaits_seeds: bool,
     /// How many of the first hosts are the node's seeds, and when it next dials them.
-    pub(super) seeds: usize,
-    pub(super) dial_at: u64,
+    pub(crate) seeds: usize,
+    pub(crate) dial_at: u64,
     /// The topology, voters and Raft leader, as last passed to the failover state machine.
-    pub(super) log_view: Option<LogView>,
+    pub(crate) log_view: Option<LogView>,
     /// Whether the node may serve as a primary.
-    pub(super) authority: Authority,
+    pub(crate) authority: Authority,
     /// Whether the node has been allowed to serve since its promotion.
-    pub(super) has_served: bool,
+    pub(crate) has_served: bool,
     /// Present if the node belongs to a replication group.
-    pub(super) group: Option<Duplicates>,
-    pub(super) data: Data,
+    pub(crate) group: Option<Duplicates>,
+    pub(crate) data: Data,
     /// When the node finishes loading its files.
-    pub(super) loading_until: u64,
+    pub(crate) loading_until: u64,
     /// The end of a write pause, on the node's clock.
-    pub(super) paused_until: Option<u64>,
-    pub(super) lagging: BTreeSet<NodeId>,
+    pub(crate) paused_until: Option<u64>,
+    pub(crate) lagging: BTreeSet<NodeId>,
     /// When the node last tried to connect to its primary.
-    pub(super) attached_at: u64,
+    pub(crate) attached_at: u64,
     /// Since when the other voters can form a quorum without this node, in simulator time.
-    pub(super) needs_lease_since: Option<u64>,
+    pub(crate) needs_lease_since: Option<u64>,
     /// Earlier sets of voters, with the simulator time at which the node replaced each.
-    pub(super) former_voters: Vec<(u64, BTreeSet<NodeId>)>,
+    pub(crate) former_voters: Vec<(u64, BTreeSet<NodeId>)>,
     /// When the node last served a client as primary.
-    pub(super) served_at: Option<u64>,
-    pub(super) inbox: VecDeque<DetectorInput>,
+    pub(crate) served_at: Option<u64>,
+    pub(crate) inbox: VecDeque<DetectorInput>,
     /// Whether the effects of an event are being applied.
-    pub(super) is_busy: bool,
+    pub(crate) is_busy: bool,
     /// An injected fault that keeps the running node from serving.
-    pub(super) impairment: Option<Impairment>,
+    pub(crate) impairment: Option<Impairment>,
     /// The slot migration of which this node is the source. `imports` has those of which it is the target.
-    pub(super) export: Option<Export>,
-    pub(super) imports: BTreeMap<Attempt, Import>,
+    pub(crate) export: Option<Export>,
+    pub(crate) imports: BTreeMap<Attempt, Import>,
 }
 
 impl NodeRuntime {
-    pub(super) fn new(clock: Clock, data: Data) -> NodeRuntime {
+    pub(crate) fn new(clock: Clock, data: Data) -> NodeRuntime {
         NodeRuntime {
             clock,
             driver: Some(Box::default()),
@@ -117,7 +117,7 @@ impl NodeRuntime {
     }
 
     /// Resets volatile state after a restart.
-    pub(super) fn restart(&mut self, id: Id, loading_until: u64) {
+    pub(crate) fn restart(&mut self, id: Id, loading_until: u64) {
         let seeds = self.seeds;
         *self = NodeRuntime {
             loading_until,
@@ -131,7 +131,7 @@ impl NodeRuntime {
 
     /// Applies a view of the Raft log to the rest of the node, at the moment that the failover state machine handles
     /// it.
-    pub(super) fn apply_log_view(&mut self, view: &NodeView, true_ms: u64) {
+    pub(crate) fn apply_log_view(&mut self, view: &NodeView, true_ms: u64) {
         let log_view = &view.log;
         let can_be_replaced = [&log_view.voter_sets.voters, &log_view.voter_sets.pending];
         let can_be_replaced = can_be_replaced.iter().all(|set| set.len() >= 3);
@@ -151,26 +151,26 @@ impl NodeRuntime {
         }
     }
 
-    pub(super) fn topology(&self) -> Option<&Topology> {
+    pub(crate) fn topology(&self) -> Option<&Topology> {
         Some(&self.log_view.as_ref()?.topology)
     }
 
-    pub(super) fn role(&self) -> Option<Role> {
+    pub(crate) fn role(&self) -> Option<Role> {
         self.topology()?.role(self.myself?)
     }
 
-    pub(super) fn shard(&self, id: ShardId) -> Option<&Shard> {
+    pub(crate) fn shard(&self, id: ShardId) -> Option<&Shard> {
         self.topology()?.shards().get(&id)
     }
 
     /// Returns the shard's epoch in this node's view.
-    pub(super) fn epoch(&self) -> u64 {
+    pub(crate) fn epoch(&self) -> u64 {
         let shard = self.role().and_then(Role::shard);
         shard.and_then(|id| self.shard(id)).map_or(0, |it| it.epoch)
     }
 
     /// Returns the shard that this node believes it is primary of.
-    pub(super) fn primary_shard(&self) -> Option<ShardId> {
+    pub(crate) fn primary_shard(&self) -> Option<ShardId> {
         match self.role() {
             Some(Role::Primary(shard)) => Some(shard),
             _ => None,
@@ -178,13 +178,13 @@ impl NodeRuntime {
     }
 
     /// Returns whether the node has proposed its own promotion as part of a planned failover.
-    pub(super) fn is_planned_promotion_pending(&self) -> bool {
+    pub(crate) fn is_planned_promotion_pending(&self) -> bool {
         let failover = self.detector.failover();
         failover.is_some_and(|it| it.switchover_state() == SwitchoverState::InProgress)
     }
 
     /// Returns the primary to replicate from, or `None` until the node has caught up with the Raft log.
-    pub(super) fn upstream_primary(&self) -> Option<NodeId> {
+    pub(crate) fn upstream_primary(&self) -> Option<NodeId> {
         let follows = matches!(self.data_role, Some(DataRole::Replica(_)));
         match self.role() {
             Some(Role::Replica(shard)) if follows => Some(self.shard(shard)?.primary),
@@ -193,7 +193,7 @@ impl NodeRuntime {
     }
 
     /// Returns the shard that the node may currently serve as primary, if that shard has slots or may import some.
-    pub(super) fn served_shard(&self, true_ms: u64) -> Option<ShardId> {
+    pub(crate) fn served_shard(&self, true_ms: u64) -> Option<ShardId> {
         let must_not_serve =
             self.awaits_seeds || !self.data_role.as_ref().is_some_and(DataRole::is_primary);
         let is_authorized = self.authority.is_valid(self.clock.now(true_ms).ms)
@@ -207,7 +207,7 @@ impl NodeRuntime {
     }
 
     /// Returns whether the node has a complete copy of its shard's dataset.
-    pub(super) fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.data.is_complete()
             && self
                 .detector
@@ -216,7 +216,7 @@ impl NodeRuntime {
     }
 
     /// Starts a new replication ID if the node has just become able to act as a primary.
-    pub(super) fn start_serving(&mut self, id: Id, true_ms: u64) {
+    pub(crate) fn start_serving(&mut self, id: Id, true_ms: u64) {
         if !self.has_served && self.served_shard(true_ms).is_some() {
             self.has_served = true;
             self.data.switch_id(id);
@@ -224,7 +224,7 @@ impl NodeRuntime {
     }
 
     /// Returns whether clients may write to `shard`, which this node serves.
-    pub(super) fn accepts_writes(&self, shard: ShardId, min_insync: usize, true_ms: u64) -> bool {
+    pub(crate) fn accepts_writes(&self, shard: ShardId, min_insync: usize, true_ms: u64) -> bool {
         let now = self.clock.now(true_ms).ms;
         let is_paused = self.paused_until.is_some_and(|until| now < until);
         let is_enough = self.shard(shard).is_some_and(|shard_state| {
@@ -235,12 +235,12 @@ impl NodeRuntime {
     }
 
     /// Returns whether the node's data port is unreachable.
-    pub(super) fn is_isolated(&self) -> bool {
+    pub(crate) fn is_isolated(&self) -> bool {
         self.impairment == Some(Impairment::Isolated)
     }
 
     /// Returns the health report that the failover state machine gets on every tick.
-    pub(super) fn health_sample(&self, holds_keys: bool) -> HealthSample {
+    pub(crate) fn health_sample(&self, holds_keys: bool) -> HealthSample {
         HealthSample {
             holds_keys,
             lacks_snapshot: false,

@@ -12,7 +12,7 @@ use super::world::World;
 
 /// What a check after recovery requires of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Recovery {
+pub(crate) enum Recovery {
     /// It has the primary's data, but may still wait for its readmission to the in-sync set.
     CaughtUp,
     Promotable,
@@ -27,7 +27,7 @@ const LAG_MAX: usize = 8;
 
 impl World {
     /// Checks that no other host acts as primary of the same shard in the same generation (Raft history).
-    pub(super) fn check_single_primary(&self, host: usize) -> Result<(), String> {
+    pub(crate) fn check_single_primary(&self, host: usize) -> Result<(), String> {
         let served_shard = |host: usize| {
             let state = &self.hosts[host];
             state.machine.as_ref()?;
@@ -48,7 +48,7 @@ impl World {
     }
 
     /// Checks that a primary that the other voters could replace has reached a quorum within the last lease period.
-    pub(super) fn check_quorum_contact(&self, host: usize) -> Result<(), String> {
+    pub(crate) fn check_quorum_contact(&self, host: usize) -> Result<(), String> {
         let Some(runtime) = &self.hosts[host].runtime else {
             return Ok(());
         };
@@ -89,7 +89,7 @@ impl World {
     }
 
     /// Checks that the target of a planned failover has all of the primary's writes.
-    pub(super) fn check_switchover(&self, host: usize, change: &Change) -> Result<(), String> {
+    pub(crate) fn check_switchover(&self, host: usize, change: &Change) -> Result<(), String> {
         let Change::Promote {
             shard,
             expected_epoch,
@@ -135,7 +135,7 @@ impl World {
 
     /// Checks that in async mode a promotion candidate has completed a sync with the last serving primary, unless the
     /// current primary has lost its data.
-    pub(super) fn check_eligible(&self, host: usize, change: &Change) -> Result<(), String> {
+    pub(crate) fn check_eligible(&self, host: usize, change: &Change) -> Result<(), String> {
         let &Change::Promote {
             shard,
             expected_epoch,
@@ -196,7 +196,7 @@ impl World {
     }
 
     /// Checks after recovery that every shard has a serving primary and that all replicas have caught up.
-    pub(super) fn check_serving(&self, recovery: Recovery) -> Result<(), String> {
+    pub(crate) fn check_serving(&self, recovery: Recovery) -> Result<(), String> {
         for host in 0..self.len() {
             let Some(runtime) = &self.hosts[host].runtime else {
                 continue;

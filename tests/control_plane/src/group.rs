@@ -12,25 +12,25 @@ use super::runtime::NodeRuntime;
 use super::world::{PEER_IP, World};
 
 /// The first hosts are the seeds of every node. Most schedules have this many.
-pub(super) const SEEDS: usize = 3;
+pub(crate) const SEEDS: usize = 3;
 /// Interval between attempts to reach seeds that are not members.
 const DIAL_MS: u64 = 2_000;
 
 /// Group-wide state for the invariant checks.
 #[derive(Debug, Default)]
-pub(super) struct Group {
+pub(crate) struct Group {
     /// The writes in the backup from which the group was restored.
-    pub(super) backup: Log,
+    pub(crate) backup: Log,
     /// The hosts whose node is installed without `cluster-seeds`.
-    pub(super) unseeded: BTreeSet<usize>,
+    pub(crate) unseeded: BTreeSet<usize>,
     /// The first cluster that served clients.
-    pub(super) serving: Option<ClusterId>,
+    pub(crate) serving: Option<ClusterId>,
     /// A host that runs a copy of another host's directory, and that host.
-    pub(super) clone: Option<(usize, usize)>,
+    pub(crate) clone: Option<(usize, usize)>,
 }
 
 impl NodeRuntime {
-    pub(super) fn configure_seeds(&mut self, count: usize) {
+    pub(crate) fn configure_seeds(&mut self, count: usize) {
         let seeds = &mut self.driver.get_or_insert_default().bootstrap.seeds;
         let names: Vec<String> = (0..count).map(|seed| seed.to_string()).collect();
         seeds.configure(&names);
@@ -42,7 +42,7 @@ impl NodeRuntime {
 }
 
 impl World {
-    pub(super) fn dial_seeds(&mut self, host: usize) {
+    pub(crate) fn dial_seeds(&mut self, host: usize) {
         let now = self.now;
         let runtime = self.runtime(host).filter(|it| now >= it.loading_until);
         let Some(runtime) = runtime.filter(|it| it.seeds > 0 && now >= it.dial_at) else {
@@ -75,7 +75,7 @@ impl World {
     }
 
     /// Whether the bus of `to` refuses the process on `from`, because that is a clone of a connected member.
-    pub(super) fn is_refused(&mut self, from: usize, to: usize) -> bool {
+    pub(crate) fn is_refused(&mut self, from: usize, to: usize) -> bool {
         let Some((_, original)) = self.group.clone.filter(|&(clone, _)| clone == from) else {
             return false;
         };
@@ -95,7 +95,7 @@ impl World {
     }
 
     /// Checks, for a host that serves clients, that only one group ever serves and that it has the backup's writes.
-    pub(super) fn check_group(
+    pub(crate) fn check_group(
         &mut self,
         host: usize,
         (cluster, _): GenerationId,

@@ -13,7 +13,7 @@ use super::operators::Operator;
 use super::world::{World, node_id};
 use super::{converge, failovers};
 
-pub(super) fn run(seed: u64, mut rng: Rng) -> Result<World, String> {
+pub(crate) fn run(seed: u64, mut rng: Rng) -> Result<World, String> {
     let mut world = World::new(seed, &[Kind::Data; SEEDS + 1]);
     [switchovers, restore][rng.below(2)](&mut world, &mut rng)?;
     Ok(world)

@@ -2,7 +2,7 @@
 //! produces the same schedule (sequence of faults and events).
 //!
 //! ```text
-//!   mod.rs          membership schedules: hosts join, crash and move slots, then must converge
+//!   lib.rs          membership schedules: hosts join, crash and move slots, then must converge
 //!   failovers.rs    schedules in which nodes also hold data, serve clients and fail over
 //!   operators.rs    a replication group whose nodes are restored, added, replaced, cloned and removed
 //!     group.rs        seeds and group invariants

@@ -10,11 +10,11 @@ use almandine_cluster::machine::Effect;
 use super::runtime::NodeRuntime;
 use super::world::World;
 
-pub(super) struct SimHost<'a> {
-    pub(super) runtime: &'a NodeRuntime,
-    pub(super) settings: &'a Settings,
-    pub(super) clients: &'a mut u64,
-    pub(super) true_ms: u64,
+pub(crate) struct SimHost<'a> {
+    pub(crate) runtime: &'a NodeRuntime,
+    pub(crate) settings: &'a Settings,
+    pub(crate) clients: &'a mut u64,
+    pub(crate) true_ms: u64,
 }
 
 impl Host for SimHost<'_> {
@@ -72,7 +72,7 @@ impl DataSource for SimHost<'_> {
 }
 
 impl World {
-    pub(super) fn drive(&mut self, host: usize, input: Input) -> Result<(), String> {
+    pub(crate) fn drive(&mut self, host: usize, input: Input) -> Result<(), String> {
         let state = &mut self.hosts[host];
         let (Some(machine), Some(runtime)) = (&state.machine, &mut state.runtime) else {
             return Ok(());

@@ -7,23 +7,23 @@ use std::collections::BTreeMap;
 
 use almandine_cluster::slot::{SLOTS, Slot, SlotSet};
 
-pub(super) const KEYS: usize = 16;
+pub(crate) const KEYS: usize = 16;
 
 /// The value of each key on one node; 0 if the key is absent.
-pub(super) type Values = [u64; KEYS];
+pub(crate) type Values = [u64; KEYS];
 
 /// Returns the keys that are in `slots`.
-pub(super) fn keys_in(slots: &SlotSet) -> impl Iterator<Item = usize> {
+pub(crate) fn keys_in(slots: &SlotSet) -> impl Iterator<Item = usize> {
     (0..KEYS).filter(|&key| slots.contains(slot_of(key)))
 }
 
-pub(super) fn slot_of(key: usize) -> Slot {
+pub(crate) fn slot_of(key: usize) -> Slot {
     Slot::try_from((key * SLOTS / KEYS + 500) as u16).expect("the slot is in range")
 }
 
 /// Maps the entries of the simulated replication logs, which are only numbers, to keys and values.
 #[derive(Debug, Default)]
-pub(super) struct Keyspace {
+pub(crate) struct Keyspace {
     /// The values on a node whose log ends with this entry.
     states: BTreeMap<u64, Values>,
     /// The key of each client write, and the value that it replaced.
@@ -31,27 +31,27 @@ pub(super) struct Keyspace {
     /// The last write to each key that must not be lost.
     guaranteed: Values,
     /// Whether writes that are acknowledged now must survive. In async mode only those long before any fault must.
-    pub(super) guarantees_writes: bool,
+    pub(crate) guarantees_writes: bool,
 }
 
 impl Keyspace {
-    pub(super) fn values(&self, log: &[u64]) -> Values {
+    pub(crate) fn values(&self, log: &[u64]) -> Values {
         log.last().map_or([0; KEYS], |entry| self.states[entry])
     }
 
     /// Records an entry that results in `values`.
-    pub(super) fn record_state(&mut self, entry: u64, values: Values) {
+    pub(crate) fn record_state(&mut self, entry: u64, values: Values) {
         self.states.insert(entry, values);
     }
 
     /// Records a client's write to `key` on a node that has `values`.
-    pub(super) fn record_write(&mut self, entry: u64, key: usize, mut values: Values) {
+    pub(crate) fn record_write(&mut self, entry: u64, key: usize, mut values: Values) {
         self.writes
             .insert(entry, (key, std::mem::replace(&mut values[key], entry)));
         self.record_state(entry, values);
     }
 
-    pub(super) fn acknowledge(&mut self, entry: u64) -> Result<(), String> {
+    pub(crate) fn acknowledge(&mut self, entry: u64) -> Result<(), String> {
         let Some(&(key, _)) = self.writes.get(&entry).filter(|_| self.guarantees_writes) else {
             return Ok(());
         };
@@ -65,7 +65,7 @@ impl Keyspace {
         }
     }
 
-    pub(super) fn check_read(&self, key: usize, value: u64) -> Result<(), String> {
+    pub(crate) fn check_read(&self, key: usize, value: u64) -> Result<(), String> {
         let write = self.guaranteed[key];
         match self.includes(value, write) {
             true => Ok(()),

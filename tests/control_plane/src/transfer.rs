@@ -23,7 +23,7 @@ const PROPOSAL_MS: u64 = 1_000;
 
 /// A message between the source and the target.
 #[derive(Debug, Clone)]
-pub(super) enum TransferPacket {
+pub(crate) enum TransferPacket {
     /// The source's values; `is_last` once it has paused writes.
     Keys {
         values: Box<Values>,
@@ -34,7 +34,7 @@ pub(super) enum TransferPacket {
 
 /// The source's side of an attempt.
 #[derive(Debug)]
-pub(super) struct Export {
+pub(crate) struct Export {
     attempt: Attempt,
     stage: Stage,
     /// When the stage ends, or its proposal is due.
@@ -53,7 +53,7 @@ enum Stage {
 
 /// The last keys of an attempt, which the target has yet to confirm.
 #[derive(Debug)]
-pub(super) struct Import {
+pub(crate) struct Import {
     entry: u64,
     offset: usize,
     is_acknowledged: bool,
@@ -68,7 +68,7 @@ enum Access {
 }
 
 impl World {
-    pub(super) fn running_runtime(&self, host: usize) -> Option<&NodeRuntime> {
+    pub(crate) fn running_runtime(&self, host: usize) -> Option<&NodeRuntime> {
         let state = &self.hosts[host];
         state.runtime.as_deref().filter(|_| state.machine.is_some())
     }
@@ -121,7 +121,7 @@ impl World {
     }
 
     /// Reads every key of `shard`, which the host serves, and writes one.
-    pub(super) fn use_keys(&mut self, host: usize, shard: ShardId) -> Result<(), String> {
+    pub(crate) fn use_keys(&mut self, host: usize, shard: ShardId) -> Result<(), String> {
         self.delete_stale_copies(host, shard);
         let (Some(keyspace), Some(runtime)) = (&self.service.keyspace, self.running_runtime(host))
         else {
@@ -169,7 +169,7 @@ impl World {
     }
 
     /// Whether the host has one of the keys that move between shards.
-    pub(super) fn holds_keys(&self, host: usize) -> bool {
+    pub(crate) fn holds_keys(&self, host: usize) -> bool {
         self.service.keyspace.is_some() && self.values(host).iter().any(|&it| it > 0)
     }
 
@@ -198,7 +198,7 @@ impl World {
     }
 
     /// Returns the target's host if `host` is about to propose that its migration has finished, or has done so.
-    pub(super) fn finishing_target(&self, host: usize) -> Option<usize> {
+    pub(crate) fn finishing_target(&self, host: usize) -> Option<usize> {
         let runtime = self.running_runtime(host)?;
         let export = runtime
             .export
@@ -215,7 +215,7 @@ impl World {
     }
 
     /// Advances the attempt that the host runs as the source, if there is one.
-    pub(super) fn advance_export(&mut self, host: usize) -> Option<()> {
+    pub(crate) fn advance_export(&mut self, host: usize) -> Option<()> {
         let (now, before) = (self.now, self.runtime(host)?.export.take());
         let mut active = self
             .running_runtime(host)?
@@ -272,12 +272,12 @@ impl World {
         Some(())
     }
 
-    pub(super) fn propose_migration(&mut self, host: usize, change: MigrationChange) {
+    pub(crate) fn propose_migration(&mut self, host: usize, change: MigrationChange) {
         let at_ms = super::runtime::unix_ms(self.now);
         self.propose(host, Proposal::Change(Change::Migration { change, at_ms }));
     }
 
-    pub(super) fn receive_transfer(
+    pub(crate) fn receive_transfer(
         &mut self,
         (host, from): (usize, usize),
         attempt: Attempt,
@@ -363,7 +363,7 @@ impl World {
     }
 
     /// Records that an entry of the host's log may be acknowledged.
-    pub(super) fn acknowledge_entry(&mut self, host: usize, entry: u64) {
+    pub(crate) fn acknowledge_entry(&mut self, host: usize, entry: u64) {
         if let (Some(keyspace), Some(runtime)) =
             (&mut self.service.keyspace, &mut self.hosts[host].runtime)
         {

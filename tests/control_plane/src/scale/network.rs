@@ -15,7 +15,7 @@ use almandine_storage::Rng;
 
 use super::node::{Keyless, Node, ip};
 use super::{Traffic, ZONES};
-use crate::simulation::runtime::unix_ms;
+use crate::runtime::unix_ms;
 
 enum Delivery {
     Frame { from: usize, frame: Box<Frame> },

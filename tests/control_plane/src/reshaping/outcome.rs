@@ -5,8 +5,8 @@
 use almandine_cluster::slot::SLOTS;
 use almandine_cluster::topology::{Goal, MigrationPhase, PlanState, Topology};
 
-use crate::simulation::keyspace::slot_of;
-use crate::simulation::world::World;
+use crate::keyspace::slot_of;
+use crate::world::World;
 
 /// Checks the cluster against the topology of the host `reference`.
 pub(super) fn check_settled(world: &World, reference: usize) -> Result<(), String> {

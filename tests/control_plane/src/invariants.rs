@@ -14,13 +14,13 @@ use super::promotions::PromotionChecker;
 use super::registers::Registers;
 
 /// A generation (one Raft history; a failover forced without a quorum starts another), qualified by its cluster.
-pub(super) type GenerationId = (ClusterId, Generation);
+pub(crate) type GenerationId = (ClusterId, Generation);
 
 /// The history needed to check the invariants.
 #[derive(Debug, Default)]
-pub(super) struct Invariants {
+pub(crate) struct Invariants {
     /// Clusters are being merged, so their members may leave them without being removed.
-    pub(super) is_merging: bool,
+    pub(crate) is_merging: bool,
     /// The Raft leader of each term.
     leaders: BTreeMap<(GenerationId, u64), NodeId>,
     /// The topology at each applied index.
@@ -59,18 +59,18 @@ fn generation_of(machine: &Machine) -> GenerationId {
 
 impl Invariants {
     /// Stores the first violation for [`Invariants::take_violation`].
-    pub(super) fn defer(&mut self, outcome: Result<(), String>) {
+    pub(crate) fn defer(&mut self, outcome: Result<(), String>) {
         if let Err(violation) = outcome {
             self.violation.get_or_insert(violation);
         }
     }
 
-    pub(super) fn take_violation(&mut self) -> Result<(), String> {
+    pub(crate) fn take_violation(&mut self) -> Result<(), String> {
         self.violation.take().map_or(Ok(()), Err)
     }
 
     /// Checks all invariants after `host` has handled an event.
-    pub(super) fn check(
+    pub(crate) fn check(
         &mut self,
         host: usize,
         machine: &Machine,
@@ -134,7 +134,7 @@ impl Invariants {
     }
 
     /// Records a forced failover. FORCE must keep all committed entries; TAKEOVER need not.
-    pub(super) fn record_force(
+    pub(crate) fn record_force(
         &mut self,
         host: usize,
         node: NodeId,
@@ -175,7 +175,7 @@ impl Invariants {
     }
 
     /// Returns the number of generations started by a forced failover.
-    pub(super) fn generations(&self) -> u64 {
+    pub(crate) fn generations(&self) -> u64 {
         self.latest
             .keys()
             .filter(|(_, generation)| generation.counter > 1)
@@ -198,13 +198,13 @@ impl Invariants {
     }
 
     /// Returns whether `generation` contains everything committed in `other`.
-    pub(super) fn descends_from(&self, generation: GenerationId, other: GenerationId) -> bool {
+    pub(crate) fn descends_from(&self, generation: GenerationId, other: GenerationId) -> bool {
         let before =
             |generation: &GenerationId| self.forced.get(generation).map(|(before, _)| *before);
         std::iter::successors(Some(generation), before).any(|generation| generation == other)
     }
 
-    pub(super) fn use_register(
+    pub(crate) fn use_register(
         &mut self,
         host: usize,
         client: u64,
@@ -214,7 +214,7 @@ impl Invariants {
     }
 
     /// Returns a promotion for the shard's previous epoch, which must be rejected.
-    pub(super) fn stale_promotion(&mut self, client: u64, machine: &Machine) -> Option<Change> {
+    pub(crate) fn stale_promotion(&mut self, client: u64, machine: &Machine) -> Option<Change> {
         // Until the node applies an entry of a new generation, its topology is that of the previous one.
         if machine.applied() == 0 {
             return None;
@@ -281,13 +281,13 @@ impl Invariants {
         Ok(())
     }
 
-    pub(super) fn has_changed_generation(&self, host: usize, machine: &Machine) -> bool {
+    pub(crate) fn has_changed_generation(&self, host: usize, machine: &Machine) -> bool {
         let before = self.generations.get(&host);
         before.is_some_and(|&before| before != generation_of(machine))
     }
 
     /// Clears a host's state when a different node is installed on it.
-    pub(super) fn forget(&mut self, host: usize) {
+    pub(crate) fn forget(&mut self, host: usize) {
         self.started(host);
         self.recovered(host);
         self.memberships.remove(&host);
@@ -295,13 +295,13 @@ impl Invariants {
     }
 
     /// Records that a host is restarting from its disk.
-    pub(super) fn started(&mut self, host: usize) {
+    pub(crate) fn started(&mut self, host: usize) {
         self.required_index.remove(&host);
         self.registers.crashed(host);
     }
 
     /// Records that recovery is complete. A TAKEOVER from before the crash was either persisted or is lost.
-    pub(super) fn recovered(&mut self, host: usize) {
+    pub(crate) fn recovered(&mut self, host: usize) {
         self.takeovers.remove(&host);
     }
 
@@ -384,7 +384,7 @@ impl Invariants {
     }
 
     /// Checks after recovery that all members of each cluster have the same topology and a Raft leader.
-    pub(super) fn check_converged(&self, machines: &[&Machine]) -> Result<(), String> {
+    pub(crate) fn check_converged(&self, machines: &[&Machine]) -> Result<(), String> {
         if let Some(violation) = &self.violation {
             return Err(violation.clone());
         }

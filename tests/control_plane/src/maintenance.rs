@@ -17,10 +17,10 @@ use super::{converge, failovers};
 /// down in turn.
 const RECOVERY_MS: u64 = 20_000;
 /// A host that is down for this long does not return within the schedule.
-pub(super) const FOREVER_MS: u64 = 1_000_000;
+pub(crate) const FOREVER_MS: u64 = 1_000_000;
 
 /// Runs one schedule and returns its world.
-pub(super) fn run(seed: u64, mut rng: Rng) -> Result<World, String> {
+pub(crate) fn run(seed: u64, mut rng: Rng) -> Result<World, String> {
     let scenarios = [
         rolling_replacement,
         zone_outage,
@@ -31,7 +31,7 @@ pub(super) fn run(seed: u64, mut rng: Rng) -> Result<World, String> {
     scenarios[rng.below(scenarios.len())](seed, &mut rng)
 }
 
-pub(super) fn wait_for(
+pub(crate) fn wait_for(
     world: &mut World,
     description: &str,
     is_done: impl Fn(&World) -> bool,
@@ -46,7 +46,7 @@ pub(super) fn wait_for(
     Ok(())
 }
 
-pub(super) fn primary(world: &World) -> Option<usize> {
+pub(crate) fn primary(world: &World) -> Option<usize> {
     (0..world.len()).find(|&host| world.is_serving(host))
 }
 
@@ -65,7 +65,7 @@ fn is_ready(world: &World, host: usize) -> bool {
     })
 }
 
-pub(super) fn wait_until_ready(world: &mut World) -> Result<(), String> {
+pub(crate) fn wait_until_ready(world: &mut World) -> Result<(), String> {
     wait_for(world, "all running nodes to be ready", |world| {
         let is_running = |host: &usize| {
             world.hosts[*host].machine.is_some() && world.hosts[*host].runtime.is_some()
@@ -121,7 +121,7 @@ fn serve(world: &mut World, rng: &mut Rng) -> Result<(), String> {
     wait_until_ready(world)
 }
 
-pub(super) fn announce_zones(world: &mut World, zone_of: impl Fn(usize) -> usize) {
+pub(crate) fn announce_zones(world: &mut World, zone_of: impl Fn(usize) -> usize) {
     for host in 0..world.len() {
         for other in 0..world.len() {
             let (node, zone) = (world.node_id(other), zone_of(other).to_string());

@@ -17,15 +17,15 @@ const WARM_UP_MS: u64 = 1_500;
 const FAULT_PHASE_MS: u64 = 9_000;
 
 /// The size of each shard and the number of witnesses. Hosts are numbered in that order, each shard's primary first.
-pub(super) struct Plan<'a> {
-    pub(super) shards: &'a [usize],
-    pub(super) witnesses: usize,
+pub(crate) struct Plan<'a> {
+    pub(crate) shards: &'a [usize],
+    pub(crate) witnesses: usize,
     /// Whether operators also run TAKEOVER.
-    pub(super) takes_over: bool,
+    pub(crate) takes_over: bool,
 }
 
 impl Plan<'_> {
-    pub(super) fn kinds(&self) -> Vec<Kind> {
+    pub(crate) fn kinds(&self) -> Vec<Kind> {
         let nodes: usize = self.shards.iter().sum();
         let mut kinds = vec![Kind::Data; nodes];
         kinds.resize(nodes + self.witnesses, Kind::Witness);
@@ -46,7 +46,7 @@ impl Plan<'_> {
     }
 }
 
-pub(super) fn settings(rng: &mut Rng) -> Settings {
+pub(crate) fn settings(rng: &mut Rng) -> Settings {
     Settings {
         two_node_policy: match rng.below(2) {
             0 => TwoNodePolicy::PrimarySurvives,
@@ -63,7 +63,7 @@ pub(super) fn settings(rng: &mut Rng) -> Settings {
 }
 
 /// Runs a schedule and returns its world. `prepare` is called on the world first.
-pub(super) fn run(seed: u64, mut rng: Rng, prepare: fn(&mut World)) -> Result<World, String> {
+pub(crate) fn run(seed: u64, mut rng: Rng, prepare: fn(&mut World)) -> Result<World, String> {
     let (shards, witnesses): (&[usize], usize) = match rng.below(8) {
         0 | 1 => (&[2], 0),
         2 | 3 => (&[2], 1),
@@ -97,7 +97,7 @@ pub(super) fn run(seed: u64, mut rng: Rng, prepare: fn(&mut World)) -> Result<Wo
 }
 
 /// Cuts off the primary until about when it is suspected, and then lets it reach one voter, which may renew its lease.
-pub(super) fn run_late_renewal(seed: u64, mut rng: Rng) -> Result<World, String> {
+pub(crate) fn run_late_renewal(seed: u64, mut rng: Rng) -> Result<World, String> {
     let plan = Plan {
         shards: &[3],
         witnesses: 0,
@@ -120,7 +120,7 @@ pub(super) fn run_late_renewal(seed: u64, mut rng: Rng) -> Result<World, String>
     Ok(world)
 }
 
-pub(super) fn form_cluster(world: &mut World, plan: &Plan<'_>) -> Result<(), String> {
+pub(crate) fn form_cluster(world: &mut World, plan: &Plan<'_>) -> Result<(), String> {
     let assignments = plan.assignments();
     for host in 1..world.len() {
         let client = world.next_client();

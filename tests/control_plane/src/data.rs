@@ -14,11 +14,11 @@ use almandine_cluster::topology::Attempt;
 use super::transfer::TransferPacket;
 
 /// Write numbers, ascending in the order in which the writes started.
-pub(super) type Log = Rc<Vec<u64>>;
+pub(crate) type Log = Rc<Vec<u64>>;
 
 /// A replication message. `link` identifies the connection.
 #[derive(Debug, Clone)]
-pub(super) enum Packet {
+pub(crate) enum Packet {
     /// A replica requests the stream.
     Attach { link: u64 },
     /// The primary's entire current log.
@@ -37,52 +37,52 @@ pub(super) enum Packet {
 
 /// A replica of this node.
 #[derive(Debug)]
-pub(super) struct ReplicaLink {
-    pub(super) host: usize,
-    pub(super) link: u64,
+pub(crate) struct ReplicaLink {
+    pub(crate) host: usize,
+    pub(crate) link: u64,
     /// The offset acknowledged over this connection.
-    pub(super) confirmed: Option<usize>,
+    pub(crate) confirmed: Option<usize>,
     /// The last offset sent, and when.
-    pub(super) sent: Option<(usize, u64)>,
+    pub(crate) sent: Option<(usize, u64)>,
 }
 
 /// The primary of this node.
 #[derive(Debug)]
-pub(super) struct Upstream {
-    pub(super) host: usize,
-    pub(super) link: u64,
-    pub(super) is_linked: bool,
-    pub(super) resync: Option<Resync>,
-    pub(super) received_at: u64,
+pub(crate) struct Upstream {
+    pub(crate) host: usize,
+    pub(crate) link: u64,
+    pub(crate) is_linked: bool,
+    pub(crate) resync: Option<Resync>,
+    pub(crate) received_at: u64,
 }
 
 /// The two phases of a full resync: the old data stays while the snapshot is transferred, and is gone while it is loaded.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Resync {
-    pub(super) transferred_at: u64,
-    pub(super) loaded_at: u64,
+pub(crate) struct Resync {
+    pub(crate) transferred_at: u64,
+    pub(crate) loaded_at: u64,
 }
 
 /// A write that has not been acknowledged yet.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct PendingWrite {
-    pub(super) write: u64,
+pub(crate) struct PendingWrite {
+    pub(crate) write: u64,
     offset: usize,
     abandon_count: u64,
 }
 
 /// A node's dataset and replication state. `history` lists its replication IDs and their offsets.
-pub(super) struct Data {
-    pub(super) log: Log,
-    pub(super) history: Rc<History>,
+pub(crate) struct Data {
+    pub(crate) log: Log,
+    pub(crate) history: Rc<History>,
     /// Whether the dataset is complete, partial, or flushed for a full resync.
-    pub(super) contents: Contents,
+    pub(crate) contents: Contents,
     /// Whether the node lost the tail of its AOF and has not synced since.
-    pub(super) is_truncated: bool,
+    pub(crate) is_truncated: bool,
     /// Writes that the primary lacked, saved before a resync discarded them.
     quarantine: BTreeSet<u64>,
-    pub(super) replicas: BTreeMap<NodeId, ReplicaLink>,
-    pub(super) upstream: Option<Upstream>,
+    pub(crate) replicas: BTreeMap<NodeId, ReplicaLink>,
+    pub(crate) upstream: Option<Upstream>,
     /// The replicas that must have a write before it is acknowledged.
     awaited: BTreeSet<NodeId>,
     /// The offset that all awaited replicas have acknowledged, or `None` if none is awaited.
@@ -107,7 +107,7 @@ impl std::fmt::Debug for Data {
 
 impl Data {
     /// Creates the state of a new node that holds `log` under replication ID `id`.
-    pub(super) fn new(log: Log, id: Id) -> Data {
+    pub(crate) fn new(log: Log, id: Id) -> Data {
         Data {
             log,
             history: Rc::new(History::new(id)),
@@ -124,7 +124,7 @@ impl Data {
     }
 
     /// Returns the state recovered from disk after a restart. The stream continues under `id`.
-    pub(super) fn restarted(&self, id: Id) -> Data {
+    pub(crate) fn restarted(&self, id: Id) -> Data {
         let mut data = Data {
             history: self.history.clone(),
             contents: self.contents,
@@ -137,7 +137,7 @@ impl Data {
     }
 
     /// Simulates the loss of the data files.
-    pub(super) fn wipe(&mut self, id: Id) {
+    pub(crate) fn wipe(&mut self, id: Id) {
         *self = Data {
             contents: Contents::Partial,
             ..Data::new(Log::default(), id)
@@ -145,25 +145,25 @@ impl Data {
     }
 
     /// Drops the writes after the first `kept`, and returns them.
-    pub(super) fn lose_tail(&mut self, kept: usize) -> Vec<u64> {
+    pub(crate) fn lose_tail(&mut self, kept: usize) -> Vec<u64> {
         self.is_truncated = true;
         Rc::make_mut(&mut self.log).split_off(kept)
     }
 
-    pub(super) fn switch_id(&mut self, id: Id) {
+    pub(crate) fn switch_id(&mut self, id: Id) {
         Rc::make_mut(&mut self.history).switch_id(id, self.log.len() as u64);
     }
 
-    pub(super) fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.contents == Contents::Complete
     }
 
-    pub(super) fn is_linked(&self) -> bool {
+    pub(crate) fn is_linked(&self) -> bool {
         self.upstream.as_ref().is_some_and(|up| up.is_linked)
     }
 
     /// Appends a client write.
-    pub(super) fn append(&mut self, write: u64) {
+    pub(crate) fn append(&mut self, write: u64) {
         Rc::make_mut(&mut self.log).push(write);
         self.waiting.push_back(PendingWrite {
             write,
@@ -173,7 +173,7 @@ impl Data {
     }
 
     /// Removes and returns the pending writes that can now be acknowledged.
-    pub(super) fn acknowledge(&mut self) -> Vec<u64> {
+    pub(crate) fn acknowledge(&mut self) -> Vec<u64> {
         let abandon_count = self.abandon_count;
         self.waiting
             .retain(|waiting| waiting.abandon_count == abandon_count);
@@ -187,12 +187,12 @@ impl Data {
             .collect()
     }
 
-    pub(super) fn abandon_pending(&mut self) {
+    pub(crate) fn abandon_pending(&mut self) {
         self.abandon_count += 1;
         self.confirmed = Some(0);
     }
 
-    pub(super) fn wait_for(&mut self, replicas: BTreeSet<NodeId>) {
+    pub(crate) fn wait_for(&mut self, replicas: BTreeSet<NodeId>) {
         match replicas.is_empty() {
             true => self.confirmed = None,
             // Earlier writes may already have been acknowledged.
@@ -203,7 +203,7 @@ impl Data {
     }
 
     /// Returns the acknowledged offset of each connected replica.
-    pub(super) fn confirmed(&self) -> BTreeMap<NodeId, u64> {
+    pub(crate) fn confirmed(&self) -> BTreeMap<NodeId, u64> {
         let replicas = self.replicas.iter();
         replicas
             .filter_map(|(&node, replica)| Some((node, replica.confirmed? as u64)))
@@ -223,7 +223,7 @@ impl Data {
         }
     }
 
-    pub(super) fn record_ack(&mut self, node: NodeId, link: u64, offset: usize) {
+    pub(crate) fn record_ack(&mut self, node: NodeId, link: u64, offset: usize) {
         if let Some(replica) = self.replicas.get_mut(&node)
             && replica.link == link
         {
@@ -234,7 +234,7 @@ impl Data {
 
     /// Applies the primary's log and returns whether the link is up. A new link starts `resync` unless a partial resync
     /// is possible; with `may_undo_writes`, the node instead drops its last writes if the primary lacks only those.
-    pub(super) fn apply_stream(
+    pub(crate) fn apply_stream(
         &mut self,
         (log, history): (&Log, &Rc<History>),
         may_undo_writes: bool,

@@ -26,25 +26,25 @@ use super::service::Service;
 static IS_TRACED: LazyLock<bool> = LazyLock::new(|| std::env::var_os("SIMULATION_TRACE").is_some());
 
 /// A simulated host: a cluster state machine and its disk.
-pub(super) struct Host {
+pub(crate) struct Host {
     /// The ID of the node on this host, kept while it is down.
-    pub(super) node_id: NodeId,
+    pub(crate) node_id: NodeId,
     /// The cluster version of the installed release.
-    pub(super) version: ClusterVersion,
-    pub(super) machine: Option<Machine>,
-    pub(super) disk: Records,
+    pub(crate) version: ClusterVersion,
+    pub(crate) machine: Option<Machine>,
+    pub(crate) disk: Records,
     /// Incremented on each crash, which invalidates events for the previous process.
-    pub(super) incarnation: u64,
+    pub(crate) incarnation: u64,
     frames: u64,
     /// Whether a disk write is in flight.
-    pub(super) is_writing: bool,
-    pub(super) frozen_until: u64,
+    pub(crate) is_writing: bool,
+    pub(crate) frozen_until: u64,
     /// Present in runs in which nodes hold data.
-    pub(super) runtime: Option<Box<NodeRuntime>>,
+    pub(crate) runtime: Option<Box<NodeRuntime>>,
 }
 
 /// A scheduled event.
-pub(super) enum SimEvent {
+pub(crate) enum SimEvent {
     /// A timer tick for a host and its incarnation.
     Tick(usize, u64),
     Arrive(usize, Frame),
@@ -58,24 +58,24 @@ pub(super) enum SimEvent {
 }
 
 /// The complete state of a simulation.
-pub(super) struct World {
-    pub(super) now: u64,
+pub(crate) struct World {
+    pub(crate) now: u64,
     sequence: u64,
-    pub(super) queue: BinaryHeap<Reverse<(u64, u64)>>,
-    pub(super) pending: BTreeMap<u64, SimEvent>,
-    pub(super) hosts: Vec<Host>,
-    pub(super) rng: Rng,
+    pub(crate) queue: BinaryHeap<Reverse<(u64, u64)>>,
+    pub(crate) pending: BTreeMap<u64, SimEvent>,
+    pub(crate) hosts: Vec<Host>,
+    pub(crate) rng: Rng,
     /// The number of active partitions on each directed link.
-    pub(super) partitions: BTreeMap<(usize, usize), usize>,
-    pub(super) is_degraded: bool,
-    pub(super) is_healed: bool,
+    pub(crate) partitions: BTreeMap<(usize, usize), usize>,
+    pub(crate) is_degraded: bool,
+    pub(crate) is_healed: bool,
     /// The frames that have arrived since [`World::record`], encoded.
     recorded: Option<Vec<Vec<u8>>>,
-    pub(super) clients: u64,
-    pub(super) service: Service,
-    pub(super) group: Group,
-    pub(super) invariants: Invariants,
-    pub(super) stats: Stats,
+    pub(crate) clients: u64,
+    pub(crate) service: Service,
+    pub(crate) group: Group,
+    pub(crate) invariants: Invariants,
+    pub(crate) stats: Stats,
 }
 
 /// Checks that the generation that the state machine reports would survive a crash.
@@ -101,9 +101,9 @@ fn is_foreign(machine: &Machine, event: &Event) -> bool {
         && (frame.cluster, frame.generation) != (identity.cluster, identity.generation)
 }
 
-pub(super) const PEER_IP: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+pub(crate) const PEER_IP: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-pub(super) fn address(host: usize) -> Address {
+pub(crate) fn address(host: usize) -> Address {
     Address {
         ip: None,
         port: 1000 + host as u16,
@@ -114,7 +114,7 @@ pub(super) fn address(host: usize) -> Address {
 }
 
 /// Returns a deterministic node ID for `index`.
-pub(super) fn node_id(index: usize) -> NodeId {
+pub(crate) fn node_id(index: usize) -> NodeId {
     let mut bytes = [0; 20];
     bytes[..8].copy_from_slice(
         &(index as u64)
@@ -126,7 +126,7 @@ pub(super) fn node_id(index: usize) -> NodeId {
 }
 
 impl World {
-    pub(super) fn new(seed: u64, kinds: &[Kind]) -> World {
+    pub(crate) fn new(seed: u64, kinds: &[Kind]) -> World {
         let mut world = World {
             now: 0,
             sequence: 0,
@@ -151,7 +151,7 @@ impl World {
     }
 
     /// Puts a new node with an empty disk on a host, in place of whatever was there.
-    pub(super) fn install(
+    pub(crate) fn install(
         &mut self,
         host: usize,
         node: NodeId,
@@ -204,15 +204,15 @@ impl World {
         }
     }
 
-    pub(super) fn now(&self) -> u64 {
+    pub(crate) fn now(&self) -> u64 {
         self.now
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.hosts.len()
     }
 
-    pub(super) fn stats(&self) -> Stats {
+    pub(crate) fn stats(&self) -> Stats {
         Stats {
             generations: self.invariants.generations(),
             acknowledged: self.service.durability.acknowledged,
@@ -222,51 +222,51 @@ impl World {
     }
 
     /// Starts recording delivered frames.
-    pub(super) fn record(&mut self) {
+    pub(crate) fn record(&mut self) {
         self.recorded = Some(Vec::new());
     }
 
     /// Returns the recorded frames, encoded.
-    pub(super) fn recorded(&self) -> &[Vec<u8>] {
+    pub(crate) fn recorded(&self) -> &[Vec<u8>] {
         self.recorded.as_deref().unwrap_or_default()
     }
 
     /// Frames that each host has sent.
-    pub(super) fn traffic(&self) -> Vec<u64> {
+    pub(crate) fn traffic(&self) -> Vec<u64> {
         self.hosts.iter().map(|host| host.frames).collect()
     }
 
-    pub(super) fn next_client(&mut self) -> u64 {
+    pub(crate) fn next_client(&mut self) -> u64 {
         self.clients += 1;
         self.clients
     }
 
     /// The host's node ID, also while it is down.
-    pub(super) fn node_id(&self, host: usize) -> NodeId {
+    pub(crate) fn node_id(&self, host: usize) -> NodeId {
         self.hosts[host].node_id
     }
 
-    pub(super) fn node(&self, host: usize) -> Option<NodeId> {
+    pub(crate) fn node(&self, host: usize) -> Option<NodeId> {
         let machine = self.hosts[host].machine.as_ref()?;
         Some(machine.identity().node)
     }
 
-    pub(super) fn topology(&self, host: usize) -> Option<&Topology> {
+    pub(crate) fn topology(&self, host: usize) -> Option<&Topology> {
         Some(self.hosts[host].machine.as_ref()?.topology())
     }
 
-    pub(super) fn member_count(&self, host: usize) -> usize {
+    pub(crate) fn member_count(&self, host: usize) -> usize {
         let machine = self.hosts[host].machine.as_ref();
         machine.map_or(0, |machine| machine.topology().members().len())
     }
 
-    pub(super) fn schedule(&mut self, delay: u64, event: SimEvent) {
+    pub(crate) fn schedule(&mut self, delay: u64, event: SimEvent) {
         self.sequence += 1;
         self.queue.push(Reverse((self.now + delay, self.sequence)));
         self.pending.insert(self.sequence, event);
     }
 
-    pub(super) fn run_for(&mut self, time: u64) -> Result<(), String> {
+    pub(crate) fn run_for(&mut self, time: u64) -> Result<(), String> {
         let end = self.now + time;
         while self.now < end {
             self.step()?;
@@ -275,7 +275,7 @@ impl World {
     }
 
     /// Runs the next scheduled event.
-    pub(super) fn step(&mut self) -> Result<(), String> {
+    pub(crate) fn step(&mut self) -> Result<(), String> {
         let Some(Reverse((at, sequence))) = self.queue.pop() else {
             return Err("the event queue is empty".to_owned());
         };
@@ -350,7 +350,7 @@ impl World {
         }
     }
 
-    pub(super) fn write(&mut self, host: usize, writes: Vec<Write>) {
+    pub(crate) fn write(&mut self, host: usize, writes: Vec<Write>) {
         for (key, value) in writes {
             match value {
                 Some(value) => self.hosts[host].disk.insert(key, value),
@@ -359,13 +359,13 @@ impl World {
         }
     }
 
-    pub(super) fn notify(&mut self, host: usize, event: Event) {
+    pub(crate) fn notify(&mut self, host: usize, event: Event) {
         // A violation is stored and reported at the next step.
         let outcome = self.event(host, event);
         self.invariants.defer(outcome);
     }
 
-    pub(super) fn event(&mut self, host: usize, event: Event) -> Result<(), String> {
+    pub(crate) fn event(&mut self, host: usize, event: Event) -> Result<(), String> {
         self.invariants.take_violation()?;
         let now = self.now;
         let Host {
@@ -411,7 +411,7 @@ impl World {
     }
 
     /// Assigns or unassigns, through `host`, a slot that serves as a one-bit register for consistency checks.
-    pub(super) fn use_register(&mut self, host: usize) {
+    pub(crate) fn use_register(&mut self, host: usize) {
         let client = self.next_client();
         let Some(machine) = &self.hosts[host].machine else {
             return;
@@ -425,7 +425,7 @@ impl World {
     }
 
     /// Proposes a promotion for an outdated epoch.
-    pub(super) fn propose_stale_promotion(&mut self, host: usize) {
+    pub(crate) fn propose_stale_promotion(&mut self, host: usize) {
         let client = self.next_client();
         let Some(machine) = &self.hosts[host].machine else {
             return;
@@ -436,7 +436,7 @@ impl World {
         }
     }
 
-    pub(super) fn apply_effect(&mut self, host: usize, effect: Effect) {
+    pub(crate) fn apply_effect(&mut self, host: usize, effect: Effect) {
         match effect {
             Effect::Persist {
                 number,
@@ -471,7 +471,7 @@ impl World {
         }
     }
 
-    pub(super) fn send(&mut self, from: usize, to: usize, frame: &Frame) {
+    pub(crate) fn send(&mut self, from: usize, to: usize, frame: &Frame) {
         self.hosts[from].frames += 1;
         let (lost, duplicated) = match (self.is_healed, self.is_degraded) {
             (true, _) => (0, 0),
@@ -494,7 +494,7 @@ impl World {
         }
     }
 
-    pub(super) fn meet(&mut self, host: usize, other: usize, client: u64) {
+    pub(crate) fn meet(&mut self, host: usize, other: usize, client: u64) {
         self.notify(
             host,
             Event::Meet {
@@ -505,17 +505,17 @@ impl World {
         );
     }
 
-    pub(super) fn propose(&mut self, host: usize, proposal: Proposal) {
+    pub(crate) fn propose(&mut self, host: usize, proposal: Proposal) {
         let client = self.next_client();
         self.notify(host, Event::Propose { client, proposal });
     }
 
     /// Checks that all hosts are up, have converged and serve their shards.
-    pub(super) fn check_converged(&self) -> Result<(), String> {
+    pub(crate) fn check_converged(&self) -> Result<(), String> {
         self.check_recovered(Recovery::Promotable)
     }
 
-    pub(super) fn check_recovered(&self, recovery: Recovery) -> Result<(), String> {
+    pub(crate) fn check_recovered(&self, recovery: Recovery) -> Result<(), String> {
         let mut machines = Vec::new();
         for (host, state) in self.hosts.iter().enumerate() {
             let machine = state.machine.as_ref();

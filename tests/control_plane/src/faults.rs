@@ -21,7 +21,7 @@ const FORCE_MS: u64 = 7_000;
 
 impl World {
     /// CLUSTER FAILOVER FORCE or TAKEOVER.
-    pub(super) fn force(&mut self, host: usize, is_takeover: bool) {
+    pub(crate) fn force(&mut self, host: usize, is_takeover: bool) {
         let client = self.next_client();
         match self.hosts[host].runtime {
             Some(_) => {
@@ -40,7 +40,7 @@ impl World {
 
     /// Passes a forced failover to the cluster state machine. `is_in_sync` is whether the host counts as an in-sync
     /// replica.
-    pub(super) fn forward_force(
+    pub(crate) fn forward_force(
         &mut self,
         host: usize,
         client: u64,
@@ -63,7 +63,7 @@ impl World {
     }
 
     /// Kills the process and restarts it after `pause`. A disk write in flight may or may not persist.
-    pub(super) fn crash(&mut self, host: usize, pause: u64) {
+    pub(crate) fn crash(&mut self, host: usize, pause: u64) {
         if self.hosts[host].machine.take().is_none() {
             return;
         }
@@ -93,13 +93,13 @@ impl World {
         self.schedule(pause, SimEvent::Start(host));
     }
 
-    pub(super) fn crash_all(&mut self, pause: u64) {
+    pub(crate) fn crash_all(&mut self, pause: u64) {
         for host in 0..self.len() {
             self.crash(host, pause);
         }
     }
 
-    pub(super) fn start(&mut self, host: usize) -> Result<(), String> {
+    pub(crate) fn start(&mut self, host: usize) -> Result<(), String> {
         let seed = self.rng.bits();
         let recovered = Machine::recover(&self.hosts[host].disk, address(host), seed);
         let (machine, effects) = recovered.map_err(|damaged| format!("host {host}: {damaged}"))?;
@@ -117,12 +117,12 @@ impl World {
     }
 
     /// Drops all traffic from `from` to `to` for `time`.
-    pub(super) fn partition(&mut self, from: usize, to: usize, time: u64) {
+    pub(crate) fn partition(&mut self, from: usize, to: usize, time: u64) {
         self.partition_all(vec![(from, to)], time);
     }
 
     /// Drops all traffic to and from `host` for `time`.
-    pub(super) fn isolate(&mut self, host: usize, time: u64) {
+    pub(crate) fn isolate(&mut self, host: usize, time: u64) {
         let pairs = (0..self.len()).flat_map(|other| [(host, other), (other, host)]);
         self.partition_all(pairs.collect(), time);
     }
@@ -153,7 +153,7 @@ impl World {
         }
     }
 
-    pub(super) fn heal_link(&mut self, pair: (usize, usize)) {
+    pub(crate) fn heal_link(&mut self, pair: (usize, usize)) {
         if let Some(count) = self.partitions.get_mut(&pair) {
             *count -= 1;
             if *count == 0 {
@@ -170,7 +170,7 @@ impl World {
     }
 
     /// Increases frame loss, duplication and delay, and slows the disks, for `time`.
-    pub(super) fn degrade(&mut self, time: u64) {
+    pub(crate) fn degrade(&mut self, time: u64) {
         self.is_degraded = true;
         for host in 0..self.len() {
             // Frames sent at the end of that period can still be delayed this long.
@@ -180,14 +180,14 @@ impl World {
     }
 
     /// Ends the fault phase. Current freezes and partitions expire as scheduled.
-    pub(super) fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         self.is_degraded = false;
         self.is_healed = true;
         self.service.healed(self.now);
     }
 
     /// Suspends the process for `time` while its clock keeps running.
-    pub(super) fn freeze(&mut self, host: usize, time: u64) {
+    pub(crate) fn freeze(&mut self, host: usize, time: u64) {
         if self.hosts[host].machine.is_some() {
             self.record_fault(host, time);
             let until = self.now + time;
@@ -198,7 +198,7 @@ impl World {
     }
 
     /// Returns how long `event` must be postponed because its host is frozen.
-    pub(super) fn frozen_for(&self, event: &SimEvent) -> Option<u64> {
+    pub(crate) fn frozen_for(&self, event: &SimEvent) -> Option<u64> {
         let host = match event {
             SimEvent::Tick(host, _)
             | SimEvent::Arrive(host, _)
@@ -214,14 +214,14 @@ impl World {
 /// Fault bookkeeping, and the effects of faults on peers.
 impl World {
     /// Records a fault on `host` that starts now and lasts for `time`.
-    pub(super) fn record_fault(&mut self, host: usize, time: u64) {
+    pub(crate) fn record_fault(&mut self, host: usize, time: u64) {
         let (from, to) = (self.now, self.now + time);
         self.service.durability.record_fault(host, from, to);
     }
 
     /// Records a self-promotion as a fault. Without a Raft leader it may commit after the old primary has resumed
     /// writes, which async mode then loses.
-    pub(super) fn record_proposal(&mut self, host: usize, change: &Change) {
+    pub(crate) fn record_proposal(&mut self, host: usize, change: &Change) {
         if let Change::Promote { candidate, .. } = change
             && *candidate == self.node_id(host)
         {
@@ -229,7 +229,7 @@ impl World {
         }
     }
 
-    pub(super) fn record_partition(&mut self, pair: (usize, usize), time: u64) {
+    pub(crate) fn record_partition(&mut self, pair: (usize, usize), time: u64) {
         self.service
             .partitioned_since
             .entry(pair)
@@ -253,7 +253,7 @@ impl World {
 
     /// Records that a serving primary was demoted. After a forced failover its replicas leave at once, so its last
     /// acknowledged writes may be lost.
-    pub(super) fn record_demotion(&mut self, host: usize, shard: ShardId) {
+    pub(crate) fn record_demotion(&mut self, host: usize, shard: ShardId) {
         if self.service.forced.contains(&shard) {
             self.record_fault(host, 0);
         }
@@ -261,7 +261,7 @@ impl World {
 
     /// Returns whether an operator may force this host's promotion. With two nodes it must have its data, since no
     /// automatic failover could replace it.
-    pub(super) fn may_be_forced(&self, host: usize) -> bool {
+    pub(crate) fn may_be_forced(&self, host: usize) -> bool {
         let runtime = self.hosts[host].runtime.as_ref();
         // FORCE trusts the files of a replica, which an operator must not do after a power loss.
         runtime.is_some_and(|runtime| {
@@ -270,14 +270,14 @@ impl World {
     }
 
     /// Returns whether the host currently serves a shard as primary.
-    pub(super) fn is_serving(&self, host: usize) -> bool {
+    pub(crate) fn is_serving(&self, host: usize) -> bool {
         let state = &self.hosts[host];
         let runtime = state.runtime.as_ref().filter(|_| state.machine.is_some());
         runtime.is_some_and(|runtime| runtime.served_shard(self.now).is_some())
     }
 
     /// Closes a crashed process's connections. Peers may or may not notice at once.
-    pub(super) fn lose_links(&mut self, host: usize, pause: u64) {
+    pub(crate) fn lose_links(&mut self, host: usize, pause: u64) {
         self.record_fault(host, pause);
         self.service
             .partitioned_since
@@ -308,7 +308,7 @@ impl World {
     }
 
     /// Restarts a host's failover and replication state, and notifies its peers.
-    pub(super) fn restart_runtime(&mut self, host: usize) -> Result<(), String> {
+    pub(crate) fn restart_runtime(&mut self, host: usize) -> Result<(), String> {
         self.service.partitioned_since.remove(&(host, host));
         let max_load_ms = match self.rng.below(4) {
             0 => 1_500,
@@ -344,7 +344,7 @@ impl World {
 
     /// Returns the host's shard if another promotable member has every acknowledged write and no node has a truncated
     /// AOF.
-    pub(super) fn shard_with_other_copy(&self, host: usize) -> Option<ShardId> {
+    pub(crate) fn shard_with_other_copy(&self, host: usize) -> Option<ShardId> {
         let shard = self.hosts[host].runtime.as_ref()?.role()?.shard()?;
         let has_complete_copy = |other: usize| {
             let state = &self.hosts[other];
@@ -373,7 +373,7 @@ impl World {
     }
 
     /// Kills the process and deletes its data files, if the shard has another complete copy.
-    pub(super) fn wipe(&mut self, host: usize, pause: u64) {
+    pub(crate) fn wipe(&mut self, host: usize, pause: u64) {
         let Some(shard) = self.shard_with_other_copy(host) else {
             return;
         };
@@ -386,7 +386,7 @@ impl World {
     }
 
     /// Simulates a power loss that truncates the AOF, if the shard has another complete copy.
-    pub(super) fn lose_tail(&mut self, host: usize, pause: u64) {
+    pub(crate) fn lose_tail(&mut self, host: usize, pause: u64) {
         let Some(shard) = self.shard_with_other_copy(host) else {
             return;
         };

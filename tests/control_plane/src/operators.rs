@@ -26,7 +26,7 @@ const CHECK_MS: u64 = 250;
 const TAKEOVER_DELAY_MS: u64 = 8_000;
 
 /// The operator's view of the deployment.
-pub(super) struct Operator {
+pub(crate) struct Operator {
     /// How many hosts are seeds: all but the spare.
     seeds: usize,
     /// Number of nodes installed so far, from which new node IDs are derived.
@@ -36,7 +36,7 @@ pub(super) struct Operator {
 }
 
 /// Runs one schedule and returns its world.
-pub(super) fn run(seed: u64, mut rng: Rng) -> Result<World, String> {
+pub(crate) fn run(seed: u64, mut rng: Rng) -> Result<World, String> {
     let mut world = World::new(seed, &[Kind::Data; SEEDS + 1]);
     let mut operator = Operator::new(&world);
     world.service.settings = failovers::settings(&mut rng);
@@ -59,7 +59,7 @@ pub(super) fn run(seed: u64, mut rng: Rng) -> Result<World, String> {
 }
 
 impl Operator {
-    pub(super) fn new(world: &World) -> Operator {
+    pub(crate) fn new(world: &World) -> Operator {
         Operator {
             seeds: world.len() - 1,
             installed: world.len(),
@@ -68,7 +68,7 @@ impl Operator {
     }
 
     /// Starts the seeds at different times, with the backup on none, one or all of them.
-    pub(super) fn form(&mut self, world: &mut World, rng: &mut Rng) -> Result<(), String> {
+    pub(crate) fn form(&mut self, world: &mut World, rng: &mut Rng) -> Result<(), String> {
         let restored = [0, 1, self.seeds][rng.below(3)];
         let writes = (0..restored.min(1) * 5).map(|_| world.service.next_write());
         world.group.backup = Log::new(writes.collect());
@@ -95,7 +95,7 @@ impl Operator {
     }
 
     /// Stops the node on a host for good, and leaves an idle one in its place.
-    pub(super) fn retire(&mut self, world: &mut World, host: usize, group: Option<&str>) {
+    pub(crate) fn retire(&mut self, world: &mut World, host: usize, group: Option<&str>) {
         if world.hosts[host].runtime.is_some() && world.group.clone.is_none() {
             world.crash(host, 0);
             self.retired.push(world.node_id(host));
@@ -116,7 +116,7 @@ impl Operator {
         world.on_cluster_change(host)
     }
 
-    pub(super) fn install_empty(&mut self, world: &mut World, host: usize) -> Result<(), String> {
+    pub(crate) fn install_empty(&mut self, world: &mut World, host: usize) -> Result<(), String> {
         world.stats.operations += 1;
         let data = Data::new(Log::default(), world.service.next_replication_id());
         self.install(world, host, data)
@@ -254,7 +254,7 @@ fn members(world: &World) -> impl Iterator<Item = (usize, &Machine)> {
 }
 
 /// Whether every installed node runs, and all agree that they are the members and that three of them vote.
-pub(super) fn is_group_settled(world: &World) -> bool {
+pub(crate) fn is_group_settled(world: &World) -> bool {
     let installed = world.hosts.iter().filter(|state| state.runtime.is_some());
     let mut node_ids: Vec<NodeId> = installed.map(|state| state.node_id).collect();
     node_ids.sort_unstable();

@@ -272,7 +272,7 @@ impl Report {
     }
 
     /// Fills in a poll result for a node whose counterpart is the shard `counterpart`.
-    pub fn into_sighting(
+    pub fn into_poll_result(
         self,
         site: &Site,
         counterpart: Option<ShardId>,

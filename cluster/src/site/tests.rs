@@ -291,7 +291,7 @@ fn damaged_reports_and_markers_never_break_the_topology() {
         let mut topology = standby.clone();
         if let Some(report) = Report::decode(&bytes, "host", false) {
             receive(&mut topology, &report);
-            report.into_sighting(standby.site().unwrap(), None, &mut PollResult::default());
+            report.into_poll_result(standby.site().unwrap(), None, &mut PollResult::default());
             accepted += 1;
         } else if let Some(Marker { claim, .. }) = Marker::decode(&bytes) {
             assert_eq!(

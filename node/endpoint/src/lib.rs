@@ -3,7 +3,7 @@
 //! ```text
 //!   bytes ──▶ backlog.rs ──▶ plan.rs ──┬───────────────▶ lane.rs ──▶ Routes ──▶ owners
 //!                                      └─▶ scatter.rs ──▶   │
-//!   bytes ◀── relay.rs ◀──────────────────── merge.rs ◀─────┴──▶ session.rs, scripts.rs
+//!   bytes ◀── relay/ ◀────────────────────── merge.rs ◀─────┴──▶ session.rs, scripts.rs
 //! ```
 //!
 //! Architecture invariant: this crate has no socket, thread, clock or RNG, so the same events produce the same decisions.

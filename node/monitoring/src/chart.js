@@ -57,7 +57,7 @@ const chart = (id, base, format) => {
     if (isPointing) shapes.push(shape('path', { class: 'cursor', d: `M${x(cursorAge)} ${PLOT.top}V${floor}` }));
     if (point) shapes.push(shape('circle', { class: 'point', cx: x(point[0]), cy: y(point[1]), r: 3 }));
     patch(svg, shapes);
-    const detail = isPointing ? `${cursorAge < 600000 ? `${Math.round(cursorAge / 1000)} s` : formatDuration(cursorAge)} ago${event ? ` · ${event.text}` : ''}` : point ? describe(point) : 'no recent samples';
+    const detail = isPointing ? `${cursorAge < 600000 ? `${Math.round(cursorAge / 1000)} s ago` : formatTime(Date.now() - cursorAge)}${event ? ` · ${event.text}` : ''}` : point ? describe(point) : 'no recent samples';
     setText(figure.querySelector('.now'), point ? format(point[1]) : '–');
     setText(figure.querySelector('.detail'), detail);
   };

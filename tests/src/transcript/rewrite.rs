@@ -16,6 +16,9 @@ pub fn rewritten(transcript: &Transcript, server: &ServerProcess) -> Result<Stri
         // `true` also records the replies to requests that have no expected reply yet.
         let result = run_section(section, section.protocol, server.address(), true)?;
         edits.replies(section, &result.replies);
+        if result.replies.iter().any(|reply| !reply.accepted) {
+            edits.remove_confirmation(section, &transcript.lines);
+        }
     }
     let text = edits.apply(&transcript.lines);
     // The second pass starts from the updated RESP2 replies.
@@ -72,6 +75,15 @@ impl Edits {
                     self.inserted.insert(step.line + 1, lines);
                 }
             }
+        }
+    }
+
+    fn remove_confirmation(&mut self, section: &Section, lines: &[String]) {
+        let prefix = format!("# {CONFIRMED}");
+        if let Some(line) =
+            (section.span.0..section.span.1).find(|&it| lines[it].starts_with(&prefix))
+        {
+            self.replaced.insert(line, (line + 1, Vec::new()));
         }
     }
 

@@ -16,6 +16,15 @@ const OVERHEAD: [&str; 11] = [
     "acl", "auth", "cluster", "config", "diagnose", "hotkeys", "info", "latency", "psync",
     "replconf", "slowlog",
 ];
+const INFO: [&str; 6] = [
+    "INFO",
+    "server",
+    "stats",
+    "cpu",
+    "commandstats",
+    "errorstats",
+];
+const SLOWLOG: [&str; 3] = ["SLOWLOG", "GET", "64"];
 /// The commands in a replication stream, apart from writes.
 const REPLICATED: [&str; 4] = ["exec", "multi", "ping", "select"];
 const HISTORY_MAX: usize = 256;
@@ -45,8 +54,9 @@ pub(super) struct SlowCommand {
 impl SlowCommand {
     /// Whether it is one of the requests that this program repeats. On a slow host they would displace the others.
     fn is_poll(&self) -> bool {
-        let name = self.text.split(' ').next().unwrap_or_default();
-        ["info", "latency", "slowlog", "diagnose"].contains(&&*name.to_ascii_lowercase())
+        let starts = ["LATENCY HISTOGRAM ", "DIAGNOSE ", "HOTKEYS GET"];
+        let is = |request: &[&str]| self.text.split(' ').eq(request.iter().copied());
+        is(&INFO) || is(&SLOWLOG) || starts.iter().any(|it| self.text.starts_with(it))
     }
 
     fn parse(entry: Value, now_seconds: u64) -> Option<SlowCommand> {
@@ -139,14 +149,7 @@ impl Probe {
                 .filter_map(Value::text)
                 .collect();
         }
-        let info = connection.fields(&[
-            "INFO",
-            "server",
-            "stats",
-            "cpu",
-            "commandstats",
-            "errorstats",
-        ])?;
+        let info = connection.fields(&INFO)?;
         self.reading.causes.count_errors(&info);
         let now_seconds = info.number("server_time_usec").unwrap_or(0) / 1_000_000;
         // Each histogram occupies the command thread for tens of microseconds, so unchanged ones are not requested.
@@ -172,7 +175,7 @@ impl Probe {
         });
         self.counters = counters;
 
-        let slow = self.unless_refused(connection.call(&["SLOWLOG", "GET", "64"]))?;
+        let slow = self.unless_refused(connection.call(&SLOWLOG))?;
         self.reading.denies_slow_log = slow.is_none();
         self.reading.slow = slow
             .and_then(Value::elements)

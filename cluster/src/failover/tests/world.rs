@@ -1,5 +1,5 @@
 //! The fixture of the unit tests: `Failover` alone, with voters and a leader that the test chooses. Random schedules on
-//! the real Raft log are in `tests/src/simulation`.
+//! the real Raft log are in `tests/control_plane`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -13,7 +13,7 @@ pub struct Param {
     pub aliases: &'static [&'static str],
     /// Command-line aliases for compatibility with Microsoft Garnet, another Redis-protocol server.
     pub flags: &'static [&'static str],
-    /// The heading in `--help` and the manual.
+    /// The heading in `--help-all` and the manual.
     pub section: &'static str,
     /// The default value, as text.
     pub default: &'static str,
@@ -23,7 +23,7 @@ pub struct Param {
     pub support: Support,
     /// What the value must be on a node that takes a primary's place.
     pub successor: Successor,
-    /// The description in `--help` and the manual.
+    /// The description in `--help-all` and the manual.
     pub doc: &'static str,
     /// Whether the value is redacted in logs.
     pub is_secret: bool,

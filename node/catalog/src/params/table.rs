@@ -1,7 +1,7 @@
 //! The parameter table. Each line has the field name, Redis and Valkey aliases (`|`), command-line aliases (`~`), type,
 //! default, parser, mutability, support level, [rule for a successor](super::Successor) and description.
 //!
-//! Each description appears alone in `--help` and the manual, so it must state its unit and special values.
+//! Each description appears alone in `--help-all` and the manual, so it must state its unit and special values.
 //!
 //! `Live` parameters can be changed by CONFIG SET, `Protected` ones only with `enable-protected-configs`, and `Startup`
 //! ones never. `Inert` parameters are accepted but ignored; `Refused` ones reject any value but the default.

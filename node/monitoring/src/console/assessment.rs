@@ -35,7 +35,12 @@ pub(super) fn assess(report: &NodeReport, nodes: &[NodeStatus]) -> Assessment {
         health: it.health,
         // A node's own report is more specific than the remedy for its state.
         remedy: match it.subject {
-            Subject::Node(index) if reported(&nodes[index]).is_some() => None,
+            Subject::Node(index)
+                if reported(&nodes[index]).is_some()
+                    && facts.nodes[index].failing_directory().is_none() =>
+            {
+                None
+            }
             _ => Some(it.remedy.replace('`', "")),
         },
         text: match it.subject {

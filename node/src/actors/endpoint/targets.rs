@@ -1,6 +1,6 @@
 //! The primaries that serve the endpoint: those of this site, or on a standby those of the other one.
 //!
-//! Carriers know a shard by the ID of its *lane*. When the sites change roles, a shard takes over the lane of its
+//! Relays know a shard by the ID of its *lane*. When the sites change roles, a shard takes over the lane of its
 //! counterpart, so that a batch in doubt goes where its receipt is.
 
 use std::collections::BTreeMap;

@@ -35,7 +35,7 @@ use super::bus::channel::{Bus, Incoming};
 use super::exit_guard::ExitGuard;
 use crate::actors::task::{self, AbortOnDrop};
 
-/// Carriers pub/sub messages between nodes.
+/// Relays pub/sub messages between nodes.
 pub struct PubSubActor {
     links: Rc<Links>,
     /// A queue lives as long as its sender task.

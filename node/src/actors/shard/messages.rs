@@ -406,7 +406,7 @@ pub struct BatchReply(pub RemoteBatch);
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct WritesPaused {
-    /// The `round` of the request.
+    /// The `attempt` of the request.
     pub attempt: SeqNo,
     /// The journal offset at which writes are paused.
     pub offset: u64,

@@ -159,7 +159,7 @@ impl<'a> Poller<'a> {
             report
                 .check(&view.topology, node.mode().is_cluster())
                 .map_err(mismatch)?;
-            report.into_sighting(site, view.counterpart(), poll_result);
+            report.into_poll_result(site, view.counterpart(), poll_result);
             Ok(())
         };
         let limit = if awaits_settings {

@@ -1,4 +1,4 @@
-//! Carriers reachability, failover proposals and client requests between the cluster state machine and the failure
+//! Relays reachability, failover proposals and client requests between the cluster state machine and the failure
 //! detector.
 
 use almandine_cluster::driver::{DetectorInput, Input};

@@ -86,7 +86,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "009962b4151aec66b9d8c33208356edb135c2eb742e247cbf127a39eaf3e15b0"
+    almandine/pod-checksum: "ebe3735eb7cb279cf7daf12ae46de8e98010515e6824d87b44364c600108f6f0"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6

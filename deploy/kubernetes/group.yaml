@@ -87,7 +87,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "6b89b8b6651a552bb50f0e36697c2db90ea99890b78713073cb763849cc82dae"
+    almandine/pod-checksum: "3a433797fe87fb8437df33cf745662153077b54842f8e3c7c1d66d0cc8b70f98"
 spec:
   serviceName: almandine-nodes
   replicas: 3

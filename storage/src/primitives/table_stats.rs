@@ -1,6 +1,6 @@
 //! Hash table load statistics for DEBUG HTSTATS.
 
-use crate::{Record, Table};
+use super::table::{Record, Table};
 
 /// The load of a table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -366,5 +366,8 @@ fn cluster() -> (Cluster, Vec<u16>) {
         let passes = || get(localhost(*port), path, "").status == 200;
         assert!(wait_until(TIMEOUT, passes), "{path}\n{}", cluster.logs());
     }
+    // A change of the voters can interrupt the primary's lease.
+    cluster.wait_for_voters(3);
+    cluster.wait_until_ok();
     (cluster, ports)
 }

@@ -50,7 +50,8 @@ impl Layers {
         };
         let referenced = referenced_paths(source);
         let layers = referenced.iter().filter_map(|path| self.layer_of(path));
-        let above = layers.filter(|layer| rank(layer) < rank(own));
+        // A name that the crate's root re-exports counts as part of the highest layer.
+        let above = layers.filter(|layer| Some(rank(layer).unwrap_or(0)) < rank(own));
         let errors =
             above.map(|layer| format!("{} depends on the higher layer {layer}", source.path));
         errors.collect()

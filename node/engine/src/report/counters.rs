@@ -291,7 +291,7 @@ impl AclDenials {
 fn stale_percentage(source: &mut Source<'_>) -> f64 {
     let (mut expired, mut seen) = (0u32, 0u32);
     for db in source.dbs.iter() {
-        for at in db.sampler().expiry_times(source.rng).take(16) {
+        for at in db.sampler().expiry_times(source.rng, 16) {
             expired += u32::from(at <= source.now_ms);
             seen += 1;
         }

@@ -109,7 +109,7 @@ impl ClusterDatabases {
 fn mean_ttl(db: &Db, rng: &mut Rng, now_ms: i64) -> i64 {
     let left = db
         .sampler()
-        .expiry_times(rng)
+        .expiry_times(rng, 32)
         .map(|at| (at - now_ms).max(0));
     let (sum, count) = left.fold((0i128, 0), |(sum, count), ttl| {
         (sum + i128::from(ttl), count + 1)

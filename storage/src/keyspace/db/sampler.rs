@@ -55,12 +55,15 @@ impl Db {
 }
 
 impl<'a> Sampler<'a> {
-    /// Returns the expiry times of up to 32 keys. Neighbours in a hash table are unrelated, and cheaper than separate draws.
-    pub fn expiry_times(self, rng: &mut Rng) -> impl Iterator<Item = i64> {
+    /// Returns the expiry times of up to `count` keys. Neighbours in a hash table are unrelated, and cheaper than separate draws.
+    pub fn expiry_times(self, rng: &mut Rng, count: usize) -> impl Iterator<Item = i64> {
         const RUNS: usize = 4;
         let runs = (0..RUNS).flat_map(move |_| self.tables.marked_run(rng));
-        runs.filter_map(Entry::expire_at)
-            .take(self.tables.marked().min(32))
+        // Reading the entries in a separate loop lets their cache misses overlap.
+        let count = count.min(self.tables.marked());
+        let mut entries = Vec::with_capacity(count);
+        runs.take(count).for_each(|entry| entries.push(entry));
+        entries.into_iter().filter_map(Entry::expire_at)
     }
 
     /// Returns a random eviction candidate. With `volatile_only`, considers only keys with a TTL.

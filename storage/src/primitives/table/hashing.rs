@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 use foldhash::SharedSeed;
 use foldhash::fast::FoldHasher;
 
-use crate::Rng;
+use crate::primitives::rng::Rng;
 
 static SECRET: OnceLock<Secret> = OnceLock::new();
 

@@ -6,7 +6,7 @@ use std::ptr::NonNull;
 
 use super::bucket::{Bucket, CELLS, Location};
 use super::{Iter, Record, Table};
-use crate::Rng;
+use crate::primitives::rng::Rng;
 
 impl<R: Record> Table<R> {
     /// Returns a uniformly random record.

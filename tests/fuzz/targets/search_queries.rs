@@ -21,7 +21,7 @@ fuzz_target!(|input: &[u8]| {
         for dialect in [b"1", b"2"] {
             let lines = [b"i\n", input, b"\nPARAMS\n2\nx\n12\nDIALECT\n", dialect].concat();
             let words = lines.split(|it| *it == b'\n').map(Vec::from).collect();
-            let request = Request { operation, words, timeout: Duration::ZERO, shards: None };
+            let request = Request { operation, words, timeout: Duration::ZERO, results_max: 1_000_000, shards: None };
             let Ok(mut task) = indexes.start(request, Version::Resp3, 1) else { continue };
             let turn = Turn { db: &mut db, now_ms: 0, until: Instant::now() + Duration::from_secs(1), memory: 1 << 24 };
             if let Poll::Ready(Ok(reply)) = indexes.run(&mut task, turn) {

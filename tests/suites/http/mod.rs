@@ -367,7 +367,9 @@ fn cluster() -> (Cluster, Vec<u16>) {
         assert!(wait_until(TIMEOUT, passes), "{path}\n{}", cluster.logs());
     }
     // A change of the voters can interrupt the primary's lease.
-    cluster.wait_for_voters(3);
+    let is_voter = |line: &&String| line.contains(" voter ");
+    let have_votes = || cluster.members(0).iter().filter(is_voter).count() == 3;
+    assert!(wait_until(TIMEOUT, have_votes), "{}", cluster.logs());
     cluster.wait_until_ok();
     (cluster, ports)
 }

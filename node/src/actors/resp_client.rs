@@ -32,20 +32,20 @@ impl RespClient {
         self.stream.write_all(requests).await
     }
 
-    /// Returns the next reply. Fails if that takes more than `bytes_max`.
-    pub(super) async fn receive(&mut self, bytes_max: usize) -> io::Result<Value> {
-        let (mut decoder, mut total) = (ReplyDecoder::default(), 0);
+    /// Returns the next reply. Subtracts the bytes that it reads from `budget`, and fails if they exceed it.
+    pub(super) async fn receive(&mut self, budget: &mut usize) -> io::Result<Value> {
+        let mut decoder = ReplyDecoder::default();
         let (input, decoded) = &mut self.input;
         loop {
             if *decoded == input.len() {
                 input.clear();
                 *decoded = 0;
-                total += self.stream.read_buf(input).await?;
+                self.stream.read_buf(input).await?;
                 if input.is_empty() {
                     return Err(io::Error::other("it has closed the connection"));
-                } else if total > bytes_max {
-                    return Err(io::Error::other("its reply is too large"));
                 }
+                let left = budget.checked_sub(input.len());
+                *budget = left.ok_or_else(|| io::Error::other("its reply is too large"))?;
             }
             let mut unread = &input[*decoded..];
             let reply = decoder.read(&mut unread)?.map_err(io::Error::other)?;

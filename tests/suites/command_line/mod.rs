@@ -26,14 +26,19 @@ fn prints_version_and_help() {
     }
     let (short, long) = (almandine(&["--help"]), almandine(&["--help-all"]));
     assert_eq!((short.code, long.code), (0, 0));
-    for text in ["--port <0..65535>", "--endpoint-port", "Examples:"] {
+    for text in [
+        "--port <0..65535>",
+        "[default: 6379]",
+        "--endpoint-port",
+        "Examples:",
+    ] {
         assert!(
             short.out.contains(text) && long.out.contains(text),
             "{text}"
         );
     }
     assert_eq!(short.out, almandine(&["-h"]).out);
-    assert!(long.out.contains("[default: 6379]") && long.out.contains("Memory:"));
+    assert!(long.out.contains("Memory:"));
     assert!(long.out.contains("--maxmemory-policy <volatile-lru|"));
     let sections = short.out.split_inclusive("\n\n");
     let flags = sections.filter(|section| !section.starts_with("Commands:"));

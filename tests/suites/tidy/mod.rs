@@ -72,10 +72,10 @@ const ACTOR_APIS: &[&str] = &[
 
 /// A longer file probably has two jobs. If it has one, list it in `LONG_FILES` instead of changing its code.
 const LINES_MAX: usize = 600;
-const LONG_FILES: &[&str] = &[
-    "storage/src/keyspace/entry/mod.rs",
-    "storage/src/types/listpack/mod.rs",
-    "tests/src/differential/tolerated/mod.rs",
+const LONG_FILES: &[(&str, usize)] = &[
+    ("storage/src/keyspace/entry/mod.rs", 650),
+    ("storage/src/types/listpack/mod.rs", 750),
+    ("tests/src/differential/tolerated/mod.rs", 700),
 ];
 
 /// Where tests and benches may sleep, and why.
@@ -417,7 +417,8 @@ fn crate_docs_have_diagram_and_invariants() {
 /// Rejects comments that mark unfinished code, and tests that are ignored without a reason.
 #[test]
 fn nothing_is_silenced_or_left_undone() {
-    let banned = ["FIXME", "XXX:", "HACK"];
+    // Clippy finds only the outer form of the attribute.
+    let banned = ["#![allow", "FIXME", "XXX:", "HACK"];
     // Allowed only with an owner in parentheses.
     let todo = "TODO";
     let mut errors = Vec::new();
@@ -443,9 +444,14 @@ fn nothing_is_silenced_or_left_undone() {
 
 #[test]
 fn files_are_short() {
-    let sources = sources().into_iter();
-    let long = sources.filter(|it| it.text.lines().count() > LINES_MAX);
-    assert_eq!(Vec::from_iter(long.map(|it| it.path)), LONG_FILES);
+    let lengths = sources()
+        .into_iter()
+        .map(|it| (it.path, it.text.lines().count()));
+    let long = Vec::from_iter(lengths.filter(|(_, lines)| *lines > LINES_MAX));
+    assert_eq!(long.len(), LONG_FILES.len(), "{long:?}");
+    for ((path, lines), (listed, limit)) in long.iter().zip(LONG_FILES) {
+        assert!(path == listed && lines <= limit, "{path} has {lines} lines");
+    }
 }
 
 #[test]

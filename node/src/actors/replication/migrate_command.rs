@@ -133,7 +133,8 @@ async fn exchange(
             .map_err(|_| Failure::Writing)?;
     }
     while replies.seen < request.setup_request_count + request.keys {
-        let Ok(Ok(reply)) = timeout(time_limit, client.receive(REPLY_MAX)).await else {
+        let mut budget = REPLY_MAX;
+        let Ok(Ok(reply)) = timeout(time_limit, client.receive(&mut budget)).await else {
             return Err(Failure::Reading);
         };
         replies.add(reply, request.setup_request_count);

@@ -16,7 +16,7 @@ use super::resp_client::RespClient;
 use super::stream::Stream;
 
 /// The largest replies are the cluster-wide settings and the nodes of a large cluster.
-const REPLY_MAX: usize = 16 << 20;
+const REPLIES_MAX: usize = 16 << 20;
 pub(super) const LOGIN_ADVICE: &str = "(check standby-user and standby-password)";
 /// The limit for opening a connection that carries the requests of clients.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -122,8 +122,9 @@ impl Client {
         }
         self.0.send(&bytes).await?;
         let mut replies = [const { Value::Integer(0) }; N];
+        let mut budget = REPLIES_MAX;
         for reply in &mut replies {
-            *reply = self.0.receive(REPLY_MAX).await?;
+            *reply = self.0.receive(&mut budget).await?;
         }
         match self.0.has_surplus() {
             true => Err(io::Error::other("it has sent too many replies")),

@@ -200,3 +200,19 @@ fn reports_a_replica_that_lacks_keys() {
             .contains("number of keys differs")
     });
 }
+
+#[test]
+fn says_what_it_assumes_if_config_get_is_denied() {
+    let group = start_group(3, &[]);
+    let port = group.port(0);
+    let status = wait_for_status(port, |status| status["tolerance"]["nodes"] == 1);
+    assert_eq!(status["tolerance"]["assumes_defaults"], false);
+    for node in 0..3 {
+        group.call_ok(node, "ACL SETUSER default -config|get");
+    }
+    wait_for_status(port, |it| {
+        it["tolerance"]["nodes"] == 1 && it["tolerance"]["assumes_defaults"] == true
+    });
+    let text = run(port, "status").out;
+    assert!(text.contains("CONFIG GET is denied"), "{text}");
+}

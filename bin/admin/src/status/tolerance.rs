@@ -10,6 +10,9 @@ use super::losses::{self, Loss};
 use crate::deployment::{Deployment, Mode, Node, Role};
 use crate::output::{self, count};
 
+const UNKNOWN_LIMITS: &str = "CONFIG GET is denied, so the following holds only with the default min-insync, \
+    min-replicas-to-write and cluster-replica-no-failover. ";
+
 #[derive(Debug, Serialize)]
 pub(crate) struct Tolerance {
     /// How many nodes can fail at once, whichever they are.
@@ -23,6 +26,8 @@ pub(crate) struct Tolerance {
     /// Whether a failover keeps all acknowledged writes.
     durable: bool,
     fatal_losses: Vec<Loss>,
+    /// Whether a node has refused CONFIG GET, so that the other fields assume its defaults.
+    assumes_defaults: bool,
 }
 
 impl Tolerance {
@@ -37,6 +42,8 @@ impl Tolerance {
                 .then(|| nodes > 0 && survives_any(deployment, |node| node.zone.as_ref())),
             durable: deployment.primaries().map(Node::is_durable).min() == Some(true),
             fatal_losses: losses::of(deployment),
+            assumes_defaults: (deployment.nodes.iter())
+                .any(|it| !is_silent(it) && it.param("min-insync").is_none()),
         }
     }
 
@@ -177,6 +184,9 @@ impl fmt::Display for Tolerance {
             (false, Some(false)) => ", but not always of a whole host or zone",
             (false, None) => ", but not always of a whole host",
         };
+        if self.assumes_defaults {
+            f.write_str(UNKNOWN_LIMITS)?;
+        }
         write!(
             f,
             "Survives the loss of any {}{domains}. ",

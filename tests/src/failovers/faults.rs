@@ -1,12 +1,12 @@
 //! Kills, pauses, partitions and planned failovers.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use almandine_probe::{Deployment, WriteProgress};
 
-use super::Scenario;
 use super::fixture::{Fixture, TIMEOUT};
 use super::runner::Runner;
+use super::{LEASE, Scenario};
 use crate::process::{LinkFault, wait_for};
 use crate::resp::Value;
 
@@ -152,6 +152,8 @@ impl Runner<'_> {
         let exits = self.fixture.detected_exits();
         progress.mark(shard);
         self.fixture.cluster.isolate(victim, fault);
+        // The links break one after another, so the lease can be renewed until now, when replication has already stopped.
+        let isolated_at = progress.now();
         self.fixture.wait_for_new_primary(shard, victim)?;
         self.check_no_exit_detected(exits)?;
         self.wait_for_failover(shard, progress)?;
@@ -160,7 +162,15 @@ impl Runner<'_> {
         self.fixture.cluster.heal();
         self.wait_for_rejoin(victim, started)?;
         self.wait_for_writes(progress, RECOVERY_WRITES)?;
-        Ok(vec![victim])
+        let last_sent = progress.last_sent(shard, self.fixture.address(victim));
+        let isolated = Duration::from_nanos(last_sent.saturating_sub(isolated_at));
+        self.report.isolated.add(isolated);
+        match isolated > LEASE {
+            true => Err(format!(
+                "the primary acknowledged a write that was sent {isolated:?} after its isolation"
+            )),
+            false => Ok(vec![victim]),
+        }
     }
 
     pub(super) fn restart_empty(

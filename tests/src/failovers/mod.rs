@@ -5,9 +5,10 @@
 //! duplicate, and a number in only one of the two keys is a partially applied script.
 //!
 //! Every second writer uses WAIT, and its confirmed writes must never be lost. The other writers may lose only the tail
-//! that the killed node acknowledged within [`LOST_SPAN_MAX`]. In durable mode (synchronous replication) no
-//! acknowledged write may be lost; a write that got the UNCERTAIN error may or may not be present. Readers query every
-//! node to check that no two nodes serve a shard at once.
+//! that the victim acknowledged from [`LAG_MAX`] before the fault. A partitioned primary may go on acknowledging writes
+//! for at most [`LEASE`]. In durable mode (synchronous replication) no acknowledged write may be lost; a write that got
+//! the UNCERTAIN error may or may not be present. Readers query every node to check that no two nodes serve a shard at
+//! once.
 //!
 //! ```text
 //!   mod.rs         test settings
@@ -49,9 +50,10 @@ pub use report::Report;
 pub use runner::run;
 pub use scenario::Scenario;
 
-/// The longest span of unreplicated writes that may be lost. A partitioned primary keeps accepting writes for this
-/// long, until its lease (its time-limited permission from the Raft voters) expires.
-pub const LOST_SPAN_MAX: Duration = Duration::from_millis(500);
+/// The longest replication lag at the time of a fault. Writes that were acknowledged earlier must survive.
+const LAG_MAX: Duration = Duration::from_millis(500);
+/// The lease that the manual promises. It is not the server's constant, so that a longer lease fails the test.
+const LEASE: Duration = Duration::from_millis(500);
 
 /// Test settings.
 #[derive(Debug, Clone)]

@@ -35,6 +35,8 @@ pub struct Report {
     /// Time from the kill to the first acknowledgement of a later write. For a planned failover, the longest time
     /// without one.
     pub gap: Durations,
+    /// Time from a partition until the last write that the isolated primary acknowledged.
+    pub isolated: Durations,
     /// Time from restarting the victim until it replicates again.
     pub rejoin: Durations,
     /// Time from restarting the victim until the cluster is healthy.
@@ -96,6 +98,7 @@ impl fmt::Display for Report {
         let timings = [
             ("command", &self.command),
             ("write gap", &self.gap),
+            ("isolated", &self.isolated),
             ("rejoin", &self.rejoin),
             ("recovery", &self.recovery),
         ];
@@ -117,8 +120,9 @@ impl Durations {
         self.0.push(duration);
     }
 
-    pub(super) fn last_ms(&self) -> u128 {
-        self.0.last().map_or(0, Duration::as_millis)
+    /// Returns the latest sample, or zero if there is none.
+    pub(super) fn last(&self) -> Duration {
+        self.0.last().copied().unwrap_or_default()
     }
 
     /// Formats the median, p99 and maximum, or returns `None` if there are no samples.

@@ -9,7 +9,7 @@ use almandine_probe::{
 use almandine_storage::Rng;
 
 use super::fixture::{Fixture, TIMEOUT};
-use super::{ClusterMode, LOST_SPAN_MAX, Plan, Report, Scenario, readers};
+use super::{ClusterMode, LAG_MAX, Plan, Report, Scenario, readers};
 use crate::process::wait_until;
 use crate::resp::Client;
 
@@ -42,7 +42,8 @@ pub fn run(plan: &Plan, mut progress: impl FnMut(&str)) -> Report {
     for round in 0..plan.times {
         if let Err(error) = runner.round(&mut writers) {
             let logs = runner.fixture.cluster.logs();
-            runner.report.violation = Some(format!("round {round}: {error}\n{logs}"));
+            // The error comes last, because a truncated report shows only its end.
+            runner.report.violation = Some(format!("{logs}\nround {round}: {error}"));
             break;
         }
         progress(&runner.round_summary(round));
@@ -77,10 +78,10 @@ impl Runner<'_> {
         format!(
             "round {round}: command {} ms, write gap {} ms, rejoined after {} ms, healthy after {} ms; {} lost so far, \
              {} errors in other shards",
-            report.command.last_ms(),
-            report.gap.last_ms(),
-            report.rejoin.last_ms(),
-            report.recovery.last_ms(),
+            report.command.last().as_millis(),
+            report.gap.last().as_millis(),
+            report.rejoin.last().as_millis(),
+            report.recovery.last().as_millis(),
             report.lost,
             report.errors_elsewhere,
         )
@@ -198,20 +199,23 @@ impl Runner<'_> {
             let mut client = Client::connect(address).map_err(|error| error.to_string())?;
             let verification = writer.verify(&mut client, progress, &killed)?;
             self.report.add(&verification);
-            Self::check_losses(verification)?;
+            self.check_losses(verification)?;
         }
         self.fixture
             .wait("replicas match their primaries", Fixture::digests_match)
     }
 
-    fn check_losses(verification: Verification) -> Result<(), String> {
+    fn check_losses(&self, verification: Verification) -> Result<(), String> {
         if let Some(violation) = verification.violation {
             return Err(violation);
         }
-        if verification.loss_window > LOST_SPAN_MAX {
-            let (lost, span) = (verification.unreplicated_lost, verification.loss_window);
+        // A killed primary's last acknowledgement precedes the fault. An isolated one's comes later.
+        let isolated = self.report.isolated.last();
+        let lag = verification.loss_window.saturating_sub(isolated);
+        if lag > LAG_MAX {
+            let lost = verification.unreplicated_lost;
             return Err(format!(
-                "{lost} acknowledged writes are lost, the first of them {span:?} before the last acknowledgement"
+                "{lost} acknowledged writes are lost, the first of them {lag:?} before the fault"
             ));
         }
         Ok(())

@@ -26,7 +26,8 @@ const BATCH_BYTES: usize = 256 << 10;
 fn pop_checked(rows: &mut Rows, plan: &Plan) -> Result<Option<Row>> {
     match rows.pop()? {
         Some(row) if row.len() != plan.origins.len() => {
-            Err(Error::InvalidMessage("a row has other columns".into()))
+            let reason = "a row has other columns. If the shards run different releases, finish the upgrade and retry";
+            Err(Error::InvalidMessage(reason.into()))
         }
         row => Ok(row),
     }

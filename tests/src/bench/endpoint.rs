@@ -13,7 +13,7 @@ use super::replicated::LOADS;
 use super::table::{Table, median, per_second};
 use crate::cluster::{Cluster, ClusterMode, Plan};
 use crate::process::{BackgroundProcess, Directory, Tool, wait_until};
-use crate::resp::{Client, encode_request};
+use crate::resp::{Client, Value, encode_request};
 use crate::sys;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -124,6 +124,10 @@ pub fn run(rounds: usize, time: Duration) -> Result<String, Failure> {
     let plan = Plan::new().mode(ClusterMode::Group).endpoints();
     let mut group = plan.args(&["--save", ""]).start(2);
     group.add(&["--witness", "yes"]);
+    // A node with keys stays the primary. Of two empty nodes, either may.
+    group.wait("a write", |it| {
+        it.try_call(0, "SET first 1") == Ok(Value::ok())
+    });
     (1..=WITNESS).for_each(|node| group.meet(node, 0));
     group.wait("the replica", |it| {
         it.group_field(0, "connected_slaves") == "1"

@@ -448,3 +448,19 @@ fn a_slip_with_the_network_a_disk_or_a_limit_in_a_cluster_is_named_or_harmless()
 fn a_slip_with_an_address_for_clients_is_named_or_harmless() {
     check(ClusterMode::Cluster, &CLIENT_ADDRESSES);
 }
+
+#[test]
+fn status_is_not_healthy_right_after_an_acl_rule_has_changed_on_one_node() {
+    let group = Group::start(ClusterMode::Group, &mut Rng::new(seed()));
+    let status = || group.tool(group.primary, "status").out;
+    for node in [1, 0, 2].map(|it| (group.primary + it) % 3) {
+        group.change(node, "ACL SETUSER default -set");
+        let first = status();
+        assert!(first.starts_with("degraded"), "{first}");
+        group.until("report of the rule", |_| {
+            status().find("other passwords or ACL rules")
+        });
+        group.change(node, "ACL SETUSER default +@all");
+        group.until("repair", |_| status().starts_with("healthy").then_some(()));
+    }
+}

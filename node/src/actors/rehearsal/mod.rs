@@ -167,7 +167,7 @@ impl Comparisons {
         }
         self.params = Some(node.params());
         let (members, address, site) = tokio::join!(
-            self.peers.check(node, handshakes),
+            self.peers.check(node, handshakes, is_requested),
             addresses::check(node, handshakes),
             self.other_site.check(node, handshakes, is_requested)
         );

@@ -35,13 +35,25 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    pub(super) async fn check(&mut self, node: &Arc<Node>, handshakes: &Handshakes) -> Vec<Defect> {
+    pub(super) async fn check(
+        &mut self,
+        node: &Arc<Node>,
+        handshakes: &Handshakes,
+        is_requested: bool,
+    ) -> Vec<Defect> {
         let Some(cluster) = &node.cluster else {
             return Vec::new();
         };
         let (view, has_data) = (cluster.cluster_view(), node.replication.is_linked());
         let links = Vec::from_iter(possible_primaries(cluster, &view).into_iter().map(|peer| {
-            let link = check_link(node.clone(), handshakes.clone(), view.clone(), peer);
+            let is_successor =
+                view.primary() == Some(peer) && announced::priority(&node.params()) > 0;
+            // The digests lag behind a change, and an operator often asks right after one.
+            let users = match is_successor && (is_requested || !cluster.has_same_users(peer)) {
+                true => Users::Compared,
+                false => Users::Skipped,
+            };
+            let link = check_link(node.clone(), handshakes.clone(), view.clone(), peer, users);
             (peer, task::spawn(link))
         }));
         let (silent, source) = tokio::join!(
@@ -119,6 +131,7 @@ async fn check_link(
     handshakes: Handshakes,
     view: Arc<ClusterView>,
     peer: NodeId,
+    users: Users,
 ) -> Result<Option<Capabilities>, Defect> {
     let params = node.params();
     let announced = view.topology.member(peer).map(|it| &it.address);
@@ -126,13 +139,8 @@ async fn check_link(
         let (ip, ports) = (it.ip?, [it.port_for(params.tls_replication), it.bus_port]);
         Some(ports.map(|port| SocketAddr::new(ip, port)))
     });
-    let (Some(cluster), Some([address, bus])) = (&node.cluster, addresses) else {
+    let Some([address, bus]) = addresses else {
         return Ok(None);
-    };
-    let is_successor = view.primary() == Some(peer) && announced::priority(&params) > 0;
-    let users = match is_successor && !cluster.has_same_users(peer) {
-        true => Users::Compared,
-        false => Users::Skipped,
     };
     let link = rehearse_link((&node, &handshakes), &view, (peer, address), users);
     let (link, bus_link) = tokio::join!(

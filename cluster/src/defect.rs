@@ -48,13 +48,15 @@ pub enum DefectKind {
     Address,
     /// The node refuses all tokens, or loses audit records.
     Security,
+    /// This node of a standby has clients on its endpoint, and the active site has no endpoint.
+    Endpoint,
     /// Reported by a later release.
     #[serde(other)]
     Unknown,
 }
 
 impl DefectKind {
-    pub const KNOWN: [DefectKind; 17] = [
+    pub const KNOWN: [DefectKind; 18] = [
         DefectKind::Replication,
         DefectKind::Bus,
         DefectKind::Directory,
@@ -72,6 +74,7 @@ impl DefectKind {
         DefectKind::Source,
         DefectKind::Address,
         DefectKind::Security,
+        DefectKind::Endpoint,
     ];
 
     /// Returns the name in INFO and in metrics.
@@ -94,6 +97,7 @@ impl DefectKind {
             DefectKind::Source => "source",
             DefectKind::Address => "address",
             DefectKind::Security => "security",
+            DefectKind::Endpoint => "endpoint",
             DefectKind::Unknown => "unknown",
         }
     }
@@ -148,6 +152,9 @@ impl DefectKind {
                 "Check the cluster-announce-* parameters and the load balancer. If only clients can reach the address, set cluster-check-client-address no."
             }
             DefectKind::Security => "The node's log has the cause.",
+            DefectKind::Endpoint => {
+                "Restart the nodes of the active site with an endpoint-port, or run `almandine standby switch`."
+            }
             DefectKind::Unknown => "Use the newest release of this program for advice.",
         }
     }

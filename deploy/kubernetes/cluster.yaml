@@ -121,7 +121,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine-cluster}
       containers:
         - name: almandine
-          image: "almandine:0.9.0"
+          image: "almandine:0.9.1"
           imagePullPolicy: IfNotPresent
           args:
             - --ack-mode

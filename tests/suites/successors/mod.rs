@@ -6,4 +6,5 @@ mod foreign;
 mod pair;
 mod parameters;
 mod resources;
+mod uncompared;
 mod values;

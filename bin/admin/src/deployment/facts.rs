@@ -79,6 +79,10 @@ pub(crate) struct Rehearsal {
     pub(crate) disk: Option<DiskVitals>,
     /// Why a switch could not stop the writes of a Redis or Valkey source.
     pub(crate) fence_obstacle: Option<String>,
+    /// Whether the replica has yet to be compared with its primary, and the primary with its counterpart. Releases
+    /// before 0.9.1 report neither.
+    pub(crate) lacks_primary_comparison: bool,
+    pub(crate) lacks_site_comparison: bool,
 }
 
 impl Rehearsal {
@@ -96,6 +100,8 @@ impl Rehearsal {
             defects: defects(info),
             disk: disk(),
             fence_obstacle: info.get("site_fence_obstacle").map(str::to_owned),
+            lacks_primary_comparison: info.number("primary_compared") == Some(0),
+            lacks_site_comparison: info.number("site_compared") == Some(0),
         }
     }
 }

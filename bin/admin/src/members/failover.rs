@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use almandine_cluster::health::Facts;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::deployment::{Deployment, Mode, Node, Role, State};
@@ -91,7 +92,7 @@ impl Switchover {
         Ok(Switchover {
             from: primary.clone(),
             to: replica.clone(),
-            unfitness: deployment.unfitness(&deployment.facts(), replica),
+            unfitness: unfitness(deployment, &deployment.facts(), replica),
         })
     }
 
@@ -123,7 +124,7 @@ impl Switchover {
             .filter(|replica| replica.is_promotable() && !leaving.contains(replica));
         let best = candidates.min_by_key(|replica| {
             (
-                deployment.unfitness(&facts, replica).is_some(),
+                unfitness(deployment, &facts, replica).is_some(),
                 deployment.is_draining(replica),
                 replica.number("slave_priority"),
                 Reverse(replica.offset()),
@@ -203,6 +204,14 @@ impl Switchover {
         );
         Ok(())
     }
+}
+
+/// A replica that has not been compared with its primary reports no defects, whatever it lacks.
+fn unfitness(deployment: &Deployment, facts: &Facts, replica: &Node) -> Option<String> {
+    deployment.unfitness(facts, replica).or_else(|| {
+        let text = "it could not be compared with its primary; see `almandine status`";
+        (replica.rehearsal.lacks_primary_comparison).then(|| text.to_owned())
+    })
 }
 
 fn require_running(primary: &Node) -> Result<()> {

@@ -14,6 +14,8 @@ use crate::output;
 const RETRY_PERIOD: Duration = Duration::from_secs(10);
 /// How long a task first waits for the members to notice that a node has just stopped.
 const DETECTION_TIME: Duration = Duration::from_secs(5);
+/// How long rehearsals are repeated. A new replica or standby is compared within a moment, and one poll may fail.
+const COMPARISON_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct CommonFlags {
@@ -88,13 +90,28 @@ impl Operation {
         operation.require_quorum()?;
         // This reads a standalone deployment from its primary, which names the replicas as FAILOVER expects.
         operation.refresh()?;
-        operation.rehearse();
+        operation.rehearse_while(|deployment| {
+            let mut nodes = deployment.nodes.iter();
+            nodes.any(|it| deployment.is_up(it) && it.rehearsal.lacks_primary_comparison)
+        })?;
         Ok(operation)
     }
 
     /// Adds the defects that the nodes have now.
     pub(crate) fn rehearse(&mut self) {
         self.deployment = self.deployment.clone().rehearsed(&self.connector);
+    }
+
+    /// Rehearses, and repeats that for a few seconds while `is_pending`. The caller judges a result that stays pending.
+    pub(crate) fn rehearse_while(&mut self, is_pending: fn(&Deployment) -> bool) -> Result<()> {
+        let began = Instant::now();
+        self.rehearse();
+        while is_pending(&self.deployment) && began.elapsed() < COMPARISON_TIME {
+            thread::sleep(POLL_INTERVAL);
+            self.refresh()?;
+            self.rehearse();
+        }
+        Ok(())
     }
 
     pub(crate) fn require_quorum(&self) -> Result<()> {

@@ -27,6 +27,10 @@ pub struct Health {
     pub certificate_expiry: Option<Duration>,
     pub disk: Option<DiskVitals>,
     pub fence_obstacle: Option<String>,
+    /// `None` unless the node is the replica of a member.
+    pub is_primary_compared: Option<bool>,
+    /// `None` without another site.
+    pub is_site_compared: Option<bool>,
     /// Empty without an audit log.
     pub audit_counters: Vec<Figure>,
     /// Empty without token login.
@@ -57,6 +61,10 @@ impl Health {
             certificate_expiry: validity.map(|it| it.not_after),
             disk: node.rehearsals.disk(),
             fence_obstacle: latest.fence_obstacle.as_deref().map(field_text),
+            is_primary_compared: (shared.cluster_view.and_then(ClusterView::primary))
+                .map(|primary| latest.compared_with == Some(primary)),
+            is_site_compared: (shared.cluster_view.and_then(|it| it.topology.site()))
+                .map(|_| latest.has_compared_sites),
             audit_counters: node.audit.log.iter().flat_map(audit_counters).collect(),
             token_gauges: Vec::from_iter(shared.params.accepts_tokens().then(|| Figure {
                 name: "token_keys",
@@ -82,6 +90,12 @@ impl Health {
         }
         if let Some(obstacle) = &self.fence_obstacle {
             out.text("site_fence_obstacle", obstacle);
+        }
+        if let Some(is_compared) = self.is_primary_compared {
+            out.number("primary_compared", is_compared.into());
+        }
+        if let Some(is_compared) = self.is_site_compared {
+            out.number("site_compared", is_compared.into());
         }
         for figure in self.audit_counters.iter().chain(&self.token_gauges) {
             out.number(figure.name, figure.value);

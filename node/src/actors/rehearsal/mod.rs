@@ -176,6 +176,7 @@ impl Comparisons {
             number,
             defects: Vec::from_iter(members.into_iter().chain(address).chain(site.defects)),
             compared_with: self.peers.compared_with,
+            has_compared_sites: site.is_compared,
             link_error: site.link_error,
             fence_obstacle: site.fence_obstacle,
         }

@@ -8,7 +8,7 @@ use almandine_cluster::health::{
     Capabilities, Relation, count, shortfalls, shortfalls_without_report,
 };
 use almandine_cluster::topology::{ExternalPrimary, SettingKind, Site};
-use almandine_engine::cluster::ClusterView;
+use almandine_engine::cluster::{Cluster, ClusterView};
 use almandine_engine::node::Node;
 use almandine_protocol::Value;
 use tokio::time::{Instant, sleep, timeout};
@@ -25,8 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) struct OtherSite {
     /// What the active site last needed in a site epoch. A promotion is judged by it after that site is lost.
     active: Option<((u64, u64), Capabilities)>,
-    /// The site epoch in which the other site was last asked.
-    asked_in: Option<(u64, u64)>,
+    /// The site epoch in which the other site was last asked, and whether the standby had its copy then.
+    asked_in: Option<((u64, u64), bool)>,
 }
 
 #[derive(Default)]
@@ -34,6 +34,8 @@ pub(super) struct SiteOutcome {
     pub(super) defects: Vec<Defect>,
     pub(super) link_error: Option<String>,
     pub(super) fence_obstacle: Option<String>,
+    /// See `Outcome::has_compared_sites`.
+    pub(super) is_compared: bool,
 }
 
 /// What the primary of the counterpart has reported.
@@ -55,12 +57,25 @@ fn counterpart(view: &ClusterView) -> Option<(&Site, &ExternalPrimary)> {
     Some((site, &site.counterpart(view.shard_id()?).first()?.address))
 }
 
+/// Whether the standby has finished its first sync of this shard. Before that, it does not show what the data needs there.
+fn standby_has_copy(cluster: &Cluster, view: &ClusterView, site: &Site) -> bool {
+    let owns_slots = view.own_shard().is_some_and(|it| !it.slots.is_empty());
+    if site.is_standby() {
+        let shard = view.shard_id();
+        return shard.is_some_and(|it| !view.topology.complete_slots(it).is_empty()) || !owns_slots;
+    }
+    let sample = cluster.site.get().sample.clone();
+    sample.is_some_and(|it| !it.1.slots.is_empty() || !owns_slots)
+}
+
 impl OtherSite {
-    /// Whether the sites have been paired or have changed roles since the last check.
+    /// Whether the sites have been paired, have synced or have changed roles since the last check.
     pub(super) fn is_due(&self, node: &Node) -> bool {
         node.cluster.as_ref().is_some_and(|cluster| {
             let view = cluster.cluster_view();
-            counterpart(&view).is_some_and(|(site, _)| Some(epoch_of(site)) != self.asked_in)
+            counterpart(&view).is_some_and(|(site, _)| {
+                self.asked_in != Some((epoch_of(site), standby_has_copy(cluster, &view, site)))
+            })
         })
     }
 
@@ -74,14 +89,15 @@ impl OtherSite {
         let cluster = node.cluster.as_ref()?;
         let view = cluster.cluster_view();
         let (site, peer) = counterpart(&view)?;
-        let epoch = *self.asked_in.insert(epoch_of(site));
+        let (epoch, has_copy) = (epoch_of(site), standby_has_copy(cluster, &view, site));
+        self.asked_in = Some((epoch, has_copy));
         let mut outcome = SiteOutcome::default();
-        let mut answer = Answer::default();
+        let mut answer = None;
         // A site that does not answer the polls is reported already, and would only delay the rehearsal.
         if cluster.site.get().error.is_none() {
             let asked = timeout(TIMEOUT, ask(node, handshakes, (site, peer), is_requested)).await;
             match asked.unwrap_or_else(|_| Err(io::Error::other(NO_REPLY))) {
-                Ok(it) => answer = it,
+                Ok(it) => answer = Some(it),
                 Err(error) => {
                     let text = format!("cannot open a new connection to {peer}: {error}");
                     outcome.defects.push(Defect::new(DefectKind::Site, text));
@@ -90,14 +106,18 @@ impl OtherSite {
             }
         }
         self.active.take_if(|(known, _)| *known != epoch);
-        let theirs = answer.capabilities.as_ref();
+        let theirs = answer.as_ref().and_then(|it| it.capabilities.as_ref());
         if let Some(theirs) = theirs.filter(|_| site.is_standby()) {
             self.active = Some((epoch, theirs.clone()));
+            if !site.peer.is_foreign() {
+                outcome.defects.extend(stranded_clients(node, theirs));
+            }
         }
         if !view.topology.is_primary(view.myself) {
             return Some(outcome);
         }
-        outcome.fence_obstacle = answer.fence_obstacle;
+        outcome.is_compared = has_copy && answer.is_some();
+        outcome.fence_obstacle = answer.as_ref().and_then(|it| it.fence_obstacle.clone());
         if let Some(error) = theirs.and_then(|it| it.link_error.as_ref()) {
             let text = format!("cannot be reached from the other site: {error}");
             outcome.defects.push(Defect::new(DefectKind::Site, text));
@@ -129,6 +149,14 @@ impl OtherSite {
         });
         Some(active)
     }
+}
+
+/// Counts only while the endpoint has clients, so that it can be turned on at the standby first.
+fn stranded_clients(node: &Node, active: &Capabilities) -> Option<Defect> {
+    let text =
+        "cannot serve the clients of its endpoint, because the active site has no endpoint-port";
+    (node.clients.entry_count() > 0 && active.forwarded_clients.is_none())
+        .then(|| Defect::new(DefectKind::Endpoint, text))
 }
 
 fn judge_standby(own: &Capabilities, standby: &Capabilities, at: &ExternalPrimary) -> Vec<Defect> {

@@ -1,6 +1,6 @@
 //! `almandine standby switch`.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use almandine_cluster::defect::DefectKind;
 use almandine_cluster::health::FENCE_REMEDY;
@@ -13,9 +13,6 @@ use crate::deployment::{Deployment, Site};
 use crate::interrupt;
 use crate::members::operation::{CommonFlags, Operation};
 use crate::output::{self, count, list};
-
-/// One failed poll does not make the other site unreachable.
-const CONTACT_TIME: Duration = Duration::from_secs(5);
 
 const FOREIGN_PLAN: &str = "  \
 The source stays fenced: min-replicas-to-write is raised by 1000000 on its nodes, so writes there get NOREPLICAS.
@@ -33,15 +30,11 @@ pub struct Flags {
 
 pub(super) fn run(flags: &Flags) -> Result<()> {
     let mut operation = start(&flags.common)?;
-    let site = paired(&operation.deployment)?;
-    let epoch = site.epoch;
-    if site.peer_error().is_some() && !site.is_switching() {
-        let began = Instant::now();
-        operation.wait_for("the other site to answer", |deployment| {
-            Ok(paired(deployment)?.peer_error().is_none() || began.elapsed() > CONTACT_TIME)
-        })?;
-    }
-    operation.rehearse();
+    let epoch = paired(&operation.deployment)?.epoch;
+    operation.rehearse_while(|deployment| {
+        let site = deployment.site().filter(|it| !it.is_switching());
+        site.is_some_and(|it| it.peer_error().is_some() || uncompared(it).next().is_some())
+    })?;
     let site = paired(&operation.deployment)?;
     ensure!(
         site.epoch == epoch,
@@ -50,7 +43,7 @@ pub(super) fn run(flags: &Flags) -> Result<()> {
     let (is_new, becomes_active) = (!site.is_switching(), site.is_standby());
     if is_new {
         check(site)?;
-        require_fit(&obstacles(&operation.deployment), flags.force)?;
+        require_fit(&obstacles(&operation.deployment, site), flags.force)?;
     }
     let (here, there) = (
         "this site".to_owned(),
@@ -126,10 +119,26 @@ fn check(site: Site<'_>) -> Result<()> {
 }
 
 /// Returns what clients would notice after the switch, and what would keep the other site from following.
-fn obstacles(deployment: &Deployment) -> Vec<String> {
+fn obstacles(deployment: &Deployment, site: Site<'_>) -> Vec<String> {
     let facts = deployment.facts();
     let links = facts.describe_defects(|_, kind| kind == DefectKind::Site);
-    [facts.standby_unfitness(), links].concat()
+    [facts.standby_unfitness(), links, uncompared(site).collect()].concat()
+}
+
+/// Describes the shards whose primary has no defects to report only because it could not look for them.
+fn uncompared(site: Site<'_>) -> impl Iterator<Item = String> {
+    site.shards().filter_map(|node| {
+        let reason = match &node.info {
+            Err(error) => error,
+            Ok(_) if node.rehearsal.lacks_site_comparison => node
+                .get("site_peer_error")
+                .unwrap_or("the standby has not synced this shard, or does not answer"),
+            Ok(_) => return None,
+        };
+        Some(format!(
+            "{node} has not been compared with the other site: {reason}"
+        ))
+    })
 }
 
 /// Waits until attempt `number` has ended `epoch`.

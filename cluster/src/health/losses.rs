@@ -19,11 +19,11 @@ pub struct Copies {
 }
 
 impl Copies {
-    fn replicas(&self) -> impl Iterator<Item = usize> {
+    pub(super) fn replicas(&self) -> impl Iterator<Item = usize> {
         self.successors.iter().chain(&self.other_replicas).copied()
     }
 
-    fn all(&self) -> impl Iterator<Item = usize> {
+    pub(super) fn all(&self) -> impl Iterator<Item = usize> {
         std::iter::once(self.primary).chain(self.replicas())
     }
 }
@@ -60,6 +60,10 @@ impl FatalLoss {
 }
 
 impl Redundancy {
+    pub(super) fn quorum(&self) -> usize {
+        self.voters / 2 + 1
+    }
+
     pub fn keeps_every_shard(&self, is_lost: impl Fn(usize) -> bool) -> bool {
         (self.shards.iter()).all(|shard| !shard.all().all(&is_lost))
     }
@@ -91,7 +95,7 @@ impl Redundancy {
     fn loss_of_quorum(&self) -> Option<FatalLoss> {
         let (any, of) = match self.voters {
             VOTERS_MIN.. => {
-                let spare = self.running_voters.len().checked_sub(self.voters / 2 + 1)?;
+                let spare = self.running_voters.len().checked_sub(self.quorum())?;
                 (spare + 1, self.running_voters.clone())
             }
             // The primary of a pair needs no lease. It needs a quorum only to remove its replica from the in-sync set.

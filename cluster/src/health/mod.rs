@@ -7,6 +7,7 @@ mod successor;
 #[cfg(test)]
 mod tests;
 mod text;
+mod tolerance;
 
 use std::fmt;
 
@@ -19,6 +20,7 @@ pub use self::successor::{
     Capabilities, Parameter, Relation, UserLogins, shortfalls, shortfalls_without_report,
 };
 pub use self::text::count;
+pub use self::tolerance::{Place, Tolerance};
 use crate::defect::{Defect, DefectKind};
 use crate::id::NodeId;
 

@@ -21,10 +21,11 @@ const shardColor = (index) => `shard${index % SHARD_COLORS}`;
 const listOr = (items, placeholder) => (items.length > 0 ? items : [create('li', 'empty', placeholder)]);
 const progressBar = (share, className) => withAttributes(create('progress', className), share === null ? {} : { value: share });
 
-const renderHealth = (severity, label, summary) => {
+const renderHealth = (severity, label, summary, safety) => {
   byId('overview').className = `card ${severity}`;
   setText(byId('health'), label);
   setText(byId('summary'), summary);
+  patch(byId('safety'), safety ? [new Text(safety)] : []);
   document.title = `${label} · Almandine`;
 };
 
@@ -41,9 +42,19 @@ const describeDeployment = ({ node, shards, deployment: { nodes, health } }) => 
   return nodes.length > 1 ? `Standalone replication with ${size} and no automatic failover.` : `Standalone node.${risk}`;
 };
 
+/** Any node of a shard may have served its backup, and the shard with the oldest one counts. */
+const describeBackup = ({ shards, deployment: { nodes } }) => {
+  const newest = (shard) => Math.max(0, ...nodes.map((node) => (node.shard === shard && node.summary?.backed_up_ms) || 0));
+  const times = [...shards.keys()].filter((i) => shards[i].slots !== 0).map(newest);
+  if (times.length === 0) return '';
+  const oldest = Math.min(...times);
+  return oldest > 0 ? `Last backup: ${formatTime(oldest)}.` : 'No complete backup is known to the running nodes.';
+};
+
 const renderOverview = (status) => {
-  const { health, problems } = status.deployment;
-  renderHealth(...HEALTH[health], describeDeployment(status));
+  const { health, problems, tolerance } = status.deployment;
+  const safety = [tolerance && withHost(tolerance), describeBackup(status)].filter(Boolean).join(' ');
+  renderHealth(...HEALTH[health], describeDeployment(status), safety);
   const items = problems.slice(0, PROBLEMS_MAX).map((it, i) => create(
     'li', HEALTH[it.health][0], create('b', 'dot', `${withHost(it.text)}. `), it.remedy !== problems[i - 1]?.remedy && it.remedy,
   ));

@@ -5,10 +5,11 @@ use std::net::SocketAddr;
 use almandine_probe::free_port;
 use almandine_tests::cluster::{Cluster, ClusterMode, Plan};
 use almandine_tests::exposition::Exposition;
-use almandine_tests::process::{Browser, wait_until};
+use almandine_tests::process::{Browser, Directory, wait_until};
 use serde_json::Value;
 
 use super::{HttpNode, TIMEOUT, cluster, get, localhost};
+use crate::fixture::{path, run, start_group, with_role};
 
 #[track_caller]
 pub(super) fn wait_for_text(browser: &mut Browser, selector: &str, text: &str) {
@@ -83,6 +84,11 @@ fn console_shows_a_healthy_cluster_a_migration_and_a_lost_shard() {
     wait_for_keys(browser, "1,200");
     wait_for_text(browser, "#nodes", "<i>east</i>");
     wait_for_text(browser, "#slots-note", "16,384 of 16,384");
+    wait_for_text(browser, "#safety", "No failure is tolerated");
+    wait_for_text(browser, "#safety", "No complete backup");
+    let dir = Directory::new();
+    run(cluster.port(0), &format!("backup {}", path(&dir, "backup"))).success();
+    wait_for_text(browser, "#safety", "Last backup: ");
     assert_eq!(
         browser.value("document.querySelectorAll('#nodes a').length"),
         0
@@ -133,6 +139,35 @@ fn group_members_report_their_latency_over_the_bus() {
         let reports = |node: &Value| node["is_self"] == false && node["latency"]["p99"].is_number();
         it["health"] == "healthy" && count_nodes(it, reports) == 1
     });
+}
+
+#[test]
+fn console_and_status_name_the_same_tolerated_failures() {
+    let port = free_port().expect("a free port");
+    let mut group = start_group(2, &["--ack-mode", "durable", "--appendonly", "yes"]);
+    let seeds = group.seeds();
+    let viewer = group.add(&["--http-port", &port.to_string(), "--cluster-seeds", &seeds]);
+    let await_both = |group: &Cluster, part: &str| {
+        wait_for_deployment(localhost(port), |it| {
+            let shown = it["tolerance"].as_str().filter(|it| it.contains(part));
+            shown.is_some_and(|it| run(group.port(viewer), "status").out.contains(it))
+        });
+    };
+    await_both(&group, "Survives the loss of any 1 node");
+    await_both(&group, "Failover keeps acknowledged writes");
+
+    let primary = with_role(&group, "master")[0];
+    group.call_ok(primary, "CONFIG SET min-replicas-to-write 2");
+    await_both(&group, "needs 2 replicas to accept writes");
+    group.call_ok(primary, "CONFIG SET min-replicas-to-write 0");
+
+    let other = 1 - primary;
+    group.call_ok(other, "CONFIG SET replica-priority 0");
+    group.call_ok(viewer, "CONFIG SET cluster-replica-no-failover yes");
+    await_both(&group, "has 0 replicas that can take over");
+    group.call_ok(viewer, "CONFIG SET cluster-replica-no-failover no");
+    group.kill(other);
+    await_both(&group, "the quorum needs 2 of 3 voters, and has 2");
 }
 
 #[test]

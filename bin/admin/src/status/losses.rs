@@ -48,7 +48,7 @@ fn select(nodes: &[Node], is_wanted: impl Fn(&Node) -> bool) -> impl Iterator<It
     (0..nodes.len()).filter(move |&at| is_wanted(&nodes[at]))
 }
 
-fn redundancy(deployment: &Deployment) -> Redundancy {
+pub(super) fn redundancy(deployment: &Deployment) -> Redundancy {
     let nodes = &deployment.nodes;
     let copies = |at: usize| {
         let primary = &nodes[at];

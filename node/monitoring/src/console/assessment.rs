@@ -7,7 +7,7 @@ use almandine_cluster::view::Verdict;
 use almandine_engine::report::NodeReport;
 use serde::Serialize;
 
-use super::{NodeStatus, site};
+use super::{NodeStatus, site, tolerance};
 use crate::console::shards::State;
 
 #[derive(Debug, Serialize)]
@@ -15,6 +15,8 @@ pub(super) struct Assessment {
     pub(super) health: Health,
     /// The worst first.
     pub(super) problems: Vec<Problem>,
+    /// Says which failures the deployment survives, if that is known.
+    tolerance: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -70,6 +72,7 @@ pub(super) fn assess(report: &NodeReport, nodes: &[NodeStatus]) -> Assessment {
             .first()
             .map_or(Health::Healthy, |worst| worst.health),
         problems,
+        tolerance: tolerance::of(&facts, nodes).map(|it| it.to_string()),
     }
 }
 

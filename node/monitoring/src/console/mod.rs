@@ -12,6 +12,7 @@ pub mod summary;
 #[cfg(test)]
 mod tests;
 mod timeline;
+mod tolerance;
 mod usage;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::latency::Histogram;
 use super::millis;
 use super::site::LinkSummary;
+use super::tolerance::FailoverSettings;
 use crate::console::diagnosis::{Challenge, Credentials};
 use crate::console::usage::{self, Database, Keys, Load, Memory};
 use crate::health::{self, Phase};
@@ -89,6 +90,11 @@ pub struct Summary {
     pub(super) vitals: Option<Vitals>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) site_link: Option<LinkSummary>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) failover: Option<FailoverSettings>,
+    /// When a backup of this node was last completed, or a recording was last up to date.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backed_up_ms: Option<i64>,
 }
 
 /// A replica's progress in a full resync.
@@ -109,6 +115,7 @@ impl Summary {
     ) -> Summary {
         let (params, report) = (&node.params, thread.map(|(report, _)| report));
         let truncated = |text: &str| text.chars().take(TEXT_MAX).collect();
+        let saves = &node.persistence.state;
         let export = report.and_then(|report| report.export);
         Summary {
             version: VERSION.to_owned(),
@@ -128,6 +135,8 @@ impl Summary {
             databases: report.map(usage::databases).unwrap_or_default(),
             vitals: report.map(|it| vitals(node, it)),
             site_link: LinkSummary::of(node),
+            failover: FailoverSettings::of(node),
+            backed_up_ms: saves.backed_up_ms.max(saves.recorded_ms),
         }
     }
 }

@@ -1,0 +1,136 @@
+//! Computes the failures after which all keys would still be writable, without an operator.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::Serialize;
+
+use super::{Copies, Facts, Redundancy, State, count};
+use crate::defect::DefectKind;
+
+/// Where a node runs.
+#[derive(Debug, Clone, Copy)]
+pub struct Place<'a> {
+    pub host: &'a str,
+    pub zone: Option<&'a str>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Tolerance {
+    /// How many nodes can fail at once, whichever they are.
+    pub nodes: usize,
+    /// Why that number is not higher.
+    limit: String,
+    /// Whether all nodes with one IP address can fail.
+    host: bool,
+    /// Whether any one zone can fail; `None` without zones.
+    zone: Option<bool>,
+    /// Whether a failover keeps all acknowledged writes.
+    durable: bool,
+}
+
+impl Tolerance {
+    /// All three arguments number the nodes in the same way.
+    pub fn of(facts: &Facts, redundancy: &Redundancy, places: &[Place<'_>]) -> Tolerance {
+        let (nodes, limit) = node_limit(facts, redundancy);
+        let hosts = Vec::from_iter(places.iter().map(|it| Some(it.host)));
+        let zones = Vec::from_iter(places.iter().map(|it| it.zone));
+        let survives = |domains| nodes > 0 && survives_any(redundancy, domains);
+        Tolerance {
+            nodes,
+            limit,
+            host: survives(&hosts),
+            zone: zones.iter().any(Option::is_some).then(|| survives(&zones)),
+            durable: redundancy.shards.iter().map(|it| it.is_durable).min() == Some(true),
+        }
+    }
+
+    /// Tolerates no failure, for a `reason` that the facts do not show.
+    #[must_use]
+    pub fn ruled_out(self, reason: &str) -> Tolerance {
+        Tolerance {
+            nodes: 0,
+            limit: reason.to_owned(),
+            host: false,
+            zone: self.zone.map(|_| false),
+            ..self
+        }
+    }
+}
+
+fn node_limit(facts: &Facts, redundancy: &Redundancy) -> (usize, String) {
+    // A failover may choose any replica, and cannot know about all defects.
+    let mut successors = redundancy.shards.iter().flat_map(|it| &it.successors);
+    if let Some(reason) = successors.find_map(|&it| facts.unfitness(it)) {
+        return (0, reason);
+    }
+    // Two nodes without heartbeats may be all that is left of a quorum, and clients need a working address.
+    let fatal = [DefectKind::Bus, DefectKind::Address];
+    if let Some((at, defect)) = facts.defects().find(|(_, it)| fatal.contains(&it.kind)) {
+        return (0, format!("{} {}", facts.nodes[at].name, defect.text));
+    }
+    let (needed, running) = (redundancy.quorum(), redundancy.running_voters.len());
+    let voters = count(redundancy.voters as u64, "voter");
+    let quorum = (
+        running.saturating_sub(needed),
+        format!("the quorum needs {needed} of {voters}, and has {running}"),
+    );
+    let shards = redundancy.shards.iter().map(|it| shard_limit(facts, it));
+    let worst = shards.min_by_key(|(nodes, _)| *nodes);
+    let worst = worst.unwrap_or((0, "no node has slots".to_owned()));
+    std::cmp::min_by_key(worst, quorum, |(nodes, _)| *nodes)
+}
+
+fn shard_limit(facts: &Facts, shard: &Copies) -> (usize, String) {
+    let (primary, promotable) = (&facts.nodes[shard.primary], shard.successors.len());
+    let surplus = (shard.replicas().count()).saturating_sub(shard.required_replicas);
+    let name = &primary.name;
+    if primary.state != State::Up {
+        (0, format!("{name} is not serving"))
+    } else if surplus < promotable {
+        let required = count(shard.required_replicas as u64, "replica");
+        (surplus, format!("{name} needs {required} to accept writes"))
+    } else {
+        let replicas = count(promotable as u64, "replica");
+        (
+            promotable,
+            format!("{name} has {replicas} that can take over"),
+        )
+    }
+}
+
+/// Tries the loss of each failure domain. `domains` has that of each node.
+fn survives_any(redundancy: &Redundancy, domains: &[Option<&str>]) -> bool {
+    BTreeSet::from_iter(domains).into_iter().all(|lost| {
+        let is_left = |node: &usize| domains[*node] != *lost;
+        let voters = redundancy.running_voters.iter().copied();
+        voters.filter(is_left).count() >= redundancy.quorum()
+            && redundancy.shards.iter().all(|shard| {
+                shard.all().filter(is_left).count() > shard.required_replicas
+                    && (is_left(&shard.primary) || shard.successors.iter().any(is_left))
+            })
+    })
+}
+
+impl fmt::Display for Tolerance {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.nodes == 0 {
+            return write!(f, "No failure is tolerated: {}.", self.limit);
+        }
+        let domains = match (self.host, self.zone) {
+            (true, Some(true)) => ", any host or any zone",
+            (true, Some(false)) => " or any host, but not always of a whole zone",
+            (true, None) => " or any host",
+            (false, Some(true)) => " or any zone, but not always of a whole host",
+            (false, Some(false)) => ", but not always of a whole host or zone",
+            (false, None) => ", but not always of a whole host",
+        };
+        let nodes = count(self.nodes as u64, "node");
+        write!(f, "Survives the loss of any {nodes}{domains}. ")?;
+        f.write_str(if self.durable {
+            "Failover keeps acknowledged writes."
+        } else {
+            "Failover can lose the latest writes."
+        })
+    }
+}

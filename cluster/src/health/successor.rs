@@ -47,6 +47,9 @@ pub struct Capabilities {
     pub link_error: Option<String>,
     /// The number of the rehearsal that has found those.
     pub rehearsal: u64,
+    /// For the other site: the node is not a primary with its shard's data, so its usage does not show what that needs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_data: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -57,6 +57,13 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     if !flags.force {
         switchover.require_fit()?;
     }
+    operation.warn_of_denied_rehearsal();
+    if !switchover.to.is_promotable() {
+        output::notice(format_args!(
+            "warning: {} is not meant to be promoted, so it has not been compared with its primary",
+            switchover.to
+        ));
+    }
     switchover.print();
     if flags.common.stops_after_plan() {
         return Ok(());

@@ -97,6 +97,15 @@ impl Operation {
         Ok(operation)
     }
 
+    /// Says if the defects on which a promotion is about to be judged may be out of date.
+    pub(crate) fn warn_of_denied_rehearsal(&self) {
+        if self.deployment.nodes.iter().any(|it| it.refuses_rehearsal) {
+            output::notice(
+                "warning: HEALTH REHEARSE is denied, so a recent difference between the nodes may go unnoticed",
+            );
+        }
+    }
+
     /// Adds the defects that the nodes have now.
     pub(crate) fn rehearse(&mut self) {
         self.deployment = self.deployment.clone().rehearsed(&self.connector);

@@ -62,6 +62,11 @@ pub fn endpoint_type(params: &Params) -> EndpointType {
     }
 }
 
+/// Whether the node may be promoted automatically.
+pub fn is_promotable(params: &Params) -> bool {
+    priority(params) > 0
+}
+
 /// Returns the promotion priority, which is 0 if the node must not be promoted automatically.
 pub fn priority(params: &Params) -> u32 {
     match params.cluster_replica_no_failover || params.replica_priority == 0 {

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use almandine_catalog::params::{Params, PasswordHash};
 use almandine_cluster::health::{Capabilities, TierVitals, UserLogins};
-use almandine_cluster::topology::{AckMode, Site};
+use almandine_cluster::topology::{AckMode, MirrorState, Site};
 use almandine_cluster::view::Verdict;
 use almandine_journal::replication::requirements;
 
@@ -91,7 +91,19 @@ impl Node {
             impairments: impairments.map(|it| it.text.clone()).collect(),
             link_error: poll_error.or_else(|| latest.link_error.clone()),
             rehearsal: latest.number,
+            lacks_data: !self.is_primary_with_data(site),
             ..own
         }
+    }
+
+    fn is_primary_with_data(&self, site: &Site) -> bool {
+        let Some(view) = self.cluster.as_ref().map(Cluster::cluster_view) else {
+            return false;
+        };
+        let pair = view.shard_id().and_then(|it| site.pairs.get(&it));
+        let is_syncing = pair.is_none_or(|it| it.state == MirrorState::Syncing);
+        view.topology.is_primary(view.myself)
+            && !self.lacks_dataset()
+            && !(site.is_standby() && is_syncing)
     }
 }

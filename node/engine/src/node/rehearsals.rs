@@ -27,7 +27,7 @@ pub struct Outcome {
     pub defects: Vec<Defect>,
     /// The last primary with which this node was compared while it had that primary's data.
     pub compared_with: Option<NodeId>,
-    /// Whether this primary was compared with its counterpart while the standby had its copy. Otherwise the lack of
+    /// Whether this primary was compared with its counterpart while both had their data. Otherwise the lack of
     /// defects says nothing about the standby.
     pub has_compared_sites: bool,
     /// Why a new connection to the other site has failed.

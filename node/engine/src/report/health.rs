@@ -11,7 +11,7 @@ use almandine_journal::replication::LinkState;
 
 use super::Shared;
 use super::fields::{Fields, Figure};
-use crate::cluster::ClusterView;
+use crate::cluster::{ClusterView, announced};
 use crate::node::Node;
 
 /// Bounds the report of a node that is cut off from a large cluster.
@@ -27,7 +27,7 @@ pub struct Health {
     pub certificate_expiry: Option<Duration>,
     pub disk: Option<DiskVitals>,
     pub fence_obstacle: Option<String>,
-    /// `None` unless the node is the replica of a member.
+    /// `None` unless the node is the replica of a member, and may be promoted automatically.
     pub is_primary_compared: Option<bool>,
     /// `None` without another site.
     pub is_site_compared: Option<bool>,
@@ -62,6 +62,7 @@ impl Health {
             disk: node.rehearsals.disk(),
             fence_obstacle: latest.fence_obstacle.as_deref().map(field_text),
             is_primary_compared: (shared.cluster_view.and_then(ClusterView::primary))
+                .filter(|_| announced::is_promotable(shared.params))
                 .map(|primary| latest.compared_with == Some(primary)),
             is_site_compared: (shared.cluster_view.and_then(|it| it.topology.site()))
                 .map(|_| latest.has_compared_sites),

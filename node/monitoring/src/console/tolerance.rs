@@ -27,7 +27,7 @@ impl FailoverSettings {
         let is_durable = shard.is_some_and(|it| it.ack_mode == AckMode::Durable);
         let in_sync = is_durable.then(|| params.min_insync.saturating_sub(1));
         Some(FailoverSettings {
-            is_promotable: announced::priority(params) > 0,
+            is_promotable: announced::is_promotable(params),
             is_durable,
             required_replicas: in_sync.unwrap_or(0).max(params.min_replicas_to_write) as usize,
         })

@@ -31,7 +31,7 @@ use super::exit_guard::ExitGuard;
 use super::handshake::Handshakes;
 
 const INTERVAL: Duration = Duration::from_secs(15);
-/// The interval while there is a defect, so that its repair shows soon.
+/// The interval while there is a defect or the sites cannot be compared, so that a repair shows soon.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Bounds the work that HEALTH REHEARSE can cause.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -102,18 +102,21 @@ async fn run(node: Arc<Node>, handshakes: Handshakes, requested: Arc<Notify>) {
         }
         outcome.defects.splice(..0, directory);
         log.update(&outcome.defects);
-        let interval = if outcome.defects.is_empty() {
-            INTERVAL
-        } else {
-            RETRY_INTERVAL
-        };
         node.rehearsals.finish(outcome);
         sleep(INTERVAL_MIN).await;
         let finished = Instant::now();
         while timeout(POLL_INTERVAL, requested.notified()).await.is_err()
             && (node.debug_flags.cron_is_off.load(Ordering::Relaxed)
-                || (finished.elapsed() < interval && !comparisons.are_due(&node)))
+                || (finished.elapsed() < interval(&node) && !comparisons.are_due(&node)))
         {}
+    }
+}
+
+fn interval(node: &Node) -> Duration {
+    if node.rehearsals.latest().defects.is_empty() && !site::awaits_comparison(node) {
+        INTERVAL
+    } else {
+        RETRY_INTERVAL
     }
 }
 

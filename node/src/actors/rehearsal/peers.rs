@@ -47,7 +47,7 @@ impl Peers {
         let (view, has_data) = (cluster.cluster_view(), node.replication.is_linked());
         let links = Vec::from_iter(possible_primaries(cluster, &view).into_iter().map(|peer| {
             let is_successor =
-                view.primary() == Some(peer) && announced::priority(&node.params()) > 0;
+                view.primary() == Some(peer) && announced::is_promotable(&node.params());
             // The digests lag behind a change, and an operator often asks right after one.
             let users = match is_successor && (is_requested || !cluster.has_same_users(peer)) {
                 true => Users::Compared,
@@ -71,12 +71,15 @@ impl Peers {
         for (peer, link) in links {
             // A task fails only while the node stops.
             match link.await {
-                Ok(Ok(capabilities)) if view.primary() == Some(peer) => {
-                    report = capabilities;
-                    self.compared_with = has_data.then_some(peer).or(self.compared_with);
+                Ok(Ok(link)) => {
+                    defects.extend(link.bus_defect);
+                    if view.primary() == Some(peer) {
+                        report = link.capabilities;
+                        self.compared_with = has_data.then_some(peer).or(self.compared_with);
+                    }
                 }
                 Ok(Err(defect)) => defects.push(defect),
-                Ok(Ok(_)) | Err(_) => {}
+                Err(_) => {}
             }
         }
         defects.extend(self.compare(node, &view, report).unwrap_or_default());
@@ -92,7 +95,7 @@ impl Peers {
         // A node that is never promoted need not match its primary.
         let primary = view
             .primary()
-            .filter(|_| announced::priority(&node.params()) > 0)?;
+            .filter(|_| announced::is_promotable(&node.params()))?;
         let mut own = node.capabilities();
         own.replicas.0 = (shard_peers(view).count() as u32).saturating_sub(1);
         let needed = report.or_else(|| {
@@ -125,14 +128,21 @@ fn possible_primaries(cluster: &Cluster, view: &ClusterView) -> Vec<NodeId> {
     }))
 }
 
-/// Returns the capabilities of `peer`, if it reports them.
+/// What a peer that accepts a replication link has shown.
+#[derive(Default)]
+struct Link {
+    /// `None` unless it reports them.
+    capabilities: Option<Capabilities>,
+    bus_defect: Option<Defect>,
+}
+
 async fn check_link(
     node: Arc<Node>,
     handshakes: Handshakes,
     view: Arc<ClusterView>,
     peer: NodeId,
     users: Users,
-) -> Result<Option<Capabilities>, Defect> {
+) -> Result<Link, Defect> {
     let params = node.params();
     let announced = view.topology.member(peer).map(|it| &it.address);
     let addresses = announced.and_then(|it| {
@@ -140,7 +150,7 @@ async fn check_link(
         Some(ports.map(|port| SocketAddr::new(ip, port)))
     });
     let Some([address, bus]) = addresses else {
-        return Ok(None);
+        return Ok(Link::default());
     };
     let link = rehearse_link((&node, &handshakes), &view, (peer, address), users);
     let (link, bus_link) = tokio::join!(
@@ -158,9 +168,13 @@ async fn check_link(
         defect(DefectKind::Replication, text)
     })?;
     let bus_link = bus_link.unwrap_or_else(|_| Err(io::Error::other(NO_REPLY)));
-    bus_link.map(|()| capabilities).map_err(|reason| {
+    let bus_defect = bus_link.err().map(|reason| {
         let text = format!("cannot connect to the bus port {bus}: {reason}");
         defect(DefectKind::Bus, text)
+    });
+    Ok(Link {
+        capabilities,
+        bus_defect,
     })
 }
 
@@ -180,7 +194,7 @@ async fn reach_bus(bus: SocketAddr, params: &Params) -> io::Result<()> {
 
 /// Compares a standalone replica with its primary, whose place `almandine failover` can give it.
 pub(super) async fn check_standalone(node: &Arc<Node>, handshakes: &Handshakes) -> Vec<Defect> {
-    let is_successor = node.replication.is_linked() && announced::priority(&node.params()) > 0;
+    let is_successor = node.replication.is_linked() && announced::is_promotable(&node.params());
     let Some(upstream) = node.replication.upstream().filter(|_| is_successor) else {
         return Vec::new();
     };
@@ -210,7 +224,7 @@ async fn check_source(
     view: &ClusterView,
 ) -> Option<Defect> {
     let is_successor =
-        view.shard_id().and(view.primary()).is_some() && announced::priority(&node.params()) > 0;
+        view.shard_id().and(view.primary()).is_some() && announced::is_promotable(&node.params());
     let source = view
         .own_shard()?
         .external_primary

@@ -8,7 +8,7 @@ use almandine_cluster::health::{
     Capabilities, Relation, count, shortfalls, shortfalls_without_report,
 };
 use almandine_cluster::topology::{ExternalPrimary, SettingKind, Site};
-use almandine_engine::cluster::{Cluster, ClusterView};
+use almandine_engine::cluster::ClusterView;
 use almandine_engine::node::Node;
 use almandine_protocol::Value;
 use tokio::time::{Instant, sleep, timeout};
@@ -25,8 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) struct OtherSite {
     /// What the active site last needed in a site epoch. A promotion is judged by it after that site is lost.
     active: Option<((u64, u64), Capabilities)>,
-    /// The site epoch in which the other site was last asked, and whether the standby had its copy then.
-    asked_in: Option<((u64, u64), bool)>,
+    /// The site epoch in which the other site was last asked.
+    asked_in: Option<(u64, u64)>,
 }
 
 #[derive(Default)]
@@ -57,25 +57,22 @@ fn counterpart(view: &ClusterView) -> Option<(&Site, &ExternalPrimary)> {
     Some((site, &site.counterpart(view.shard_id()?).first()?.address))
 }
 
-/// Whether the standby has finished its first sync of this shard. Before that, it does not show what the data needs there.
-fn standby_has_copy(cluster: &Cluster, view: &ClusterView, site: &Site) -> bool {
-    let owns_slots = view.own_shard().is_some_and(|it| !it.slots.is_empty());
-    if site.is_standby() {
-        let shard = view.shard_id();
-        return shard.is_some_and(|it| !view.topology.complete_slots(it).is_empty()) || !owns_slots;
-    }
-    let sample = cluster.site.get().sample.clone();
-    sample.is_some_and(|it| !it.1.slots.is_empty() || !owns_slots)
+/// Whether this primary has a counterpart with which the last rehearsal could not compare it.
+pub(super) fn awaits_comparison(node: &Node) -> bool {
+    node.cluster.as_ref().is_some_and(|cluster| {
+        let view = cluster.cluster_view();
+        view.topology.is_primary(view.myself)
+            && counterpart(&view).is_some()
+            && !node.rehearsals.latest().has_compared_sites
+    })
 }
 
 impl OtherSite {
-    /// Whether the sites have been paired, have synced or have changed roles since the last check.
+    /// Whether the sites have been paired or have changed roles since the last check.
     pub(super) fn is_due(&self, node: &Node) -> bool {
         node.cluster.as_ref().is_some_and(|cluster| {
             let view = cluster.cluster_view();
-            counterpart(&view).is_some_and(|(site, _)| {
-                self.asked_in != Some((epoch_of(site), standby_has_copy(cluster, &view, site)))
-            })
+            counterpart(&view).is_some_and(|(site, _)| Some(epoch_of(site)) != self.asked_in)
         })
     }
 
@@ -89,8 +86,7 @@ impl OtherSite {
         let cluster = node.cluster.as_ref()?;
         let view = cluster.cluster_view();
         let (site, peer) = counterpart(&view)?;
-        let (epoch, has_copy) = (epoch_of(site), standby_has_copy(cluster, &view, site));
-        self.asked_in = Some((epoch, has_copy));
+        let epoch = *self.asked_in.insert(epoch_of(site));
         let mut outcome = SiteOutcome::default();
         let mut answer = None;
         // A site that does not answer the polls is reported already, and would only delay the rehearsal.
@@ -116,13 +112,14 @@ impl OtherSite {
         if !view.topology.is_primary(view.myself) {
             return Some(outcome);
         }
-        outcome.is_compared = has_copy && answer.is_some();
         outcome.fence_obstacle = answer.as_ref().and_then(|it| it.fence_obstacle.clone());
         if let Some(error) = theirs.and_then(|it| it.link_error.as_ref()) {
             let text = format!("cannot be reached from the other site: {error}");
             outcome.defects.push(Defect::new(DefectKind::Site, text));
         }
         let own = node.site_capabilities(site);
+        outcome.is_compared =
+            answer.is_some() && !own.lacks_data && theirs.is_none_or(|it| !it.lacks_data);
         if site.is_standby() {
             let found = match theirs.cloned().or_else(|| self.last_report(&view, &own)) {
                 Some(active) => shortfalls(&active, &own, Relation::Standby),

@@ -47,6 +47,12 @@ pub(super) fn run(flags: &Flags) -> Result<()> {
         "the copy is incomplete; wait for the sync, or pass --force to do without those keys"
     );
     require_fit(&deployment.facts().standby_unfitness(), flags.force)?;
+    operation.warn_of_denied_rehearsal();
+    for primary in site.shards().filter(|it| it.info.is_err()) {
+        output::notice(format_args!(
+            "warning: {primary} does not reply, so its shard may be unfit to take over"
+        ));
+    }
     output::line(match site.peer_kind() {
         "almandine" => {
             "Plan: make this site active. When the sites meet again, the other one quarantines the writes that are missing here, and follows."

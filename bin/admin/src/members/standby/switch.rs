@@ -44,6 +44,7 @@ pub(super) fn run(flags: &Flags) -> Result<()> {
     if is_new {
         check(site)?;
         require_fit(&obstacles(&operation.deployment, site), flags.force)?;
+        operation.warn_of_denied_rehearsal();
     }
     let (here, there) = (
         "this site".to_owned(),
@@ -132,7 +133,7 @@ fn uncompared(site: Site<'_>) -> impl Iterator<Item = String> {
             Err(error) => error,
             Ok(_) if node.rehearsal.lacks_site_comparison => node
                 .get("site_peer_error")
-                .unwrap_or("the standby has not synced this shard, or does not answer"),
+                .unwrap_or("the standby is syncing or loading this shard, or does not answer"),
             Ok(_) => return None,
         };
         Some(format!(

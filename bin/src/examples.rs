@@ -21,11 +21,17 @@ remove db5:6379 db6:6379 --node db1:6379 --shards 2
 recover --node db1:6379 --dry-run
 database list --node db1:6379
 database whole 1 2 --node db1:6379
+database sharded 1 --node db1:6379
 database move 2 --to db3:6379 --node db1:6379
 standby follow --node west1:6379 --from east1:6379
 standby switch --node west1:6379
+standby promote --node west1:6379 --dry-run
+standby detach --node west1:6379 --dry-run
 quarantine list --node db1:6379
+quarantine show --all --node db1:6379
 quarantine apply --all --node db1:6379 --dry-run
+quarantine export --all --to lost-writes --node db1:6379
+quarantine drop --all --node db1:6379
 backup /backups/monday --node db1:6379
 backup /backups/recording --follow --node db1:6379
 restore /backups/monday --node db1:6379
@@ -41,8 +47,15 @@ man --dir man1
 completions bash";
 
 pub(crate) fn add(command: Command) -> Command {
+    add_below(command, "")
+}
+
+/// `path` has the names of `command` and its parents, each followed by a space.
+fn add_below(command: Command, path: &str) -> Command {
     command.mut_subcommands(|subcommand| {
-        let is_own = |line: &&str| line.split(' ').next() == Some(subcommand.get_name());
+        let path = format!("{path}{} ", subcommand.get_name());
+        let subcommand = add_below(subcommand, &path);
+        let is_own = |line: &&str| line.starts_with(&path) || *line == path.trim_end();
         let own = EXAMPLES.lines().filter(is_own);
         let lines = String::from_iter(own.map(|line| format!("\n  almandine {line}")));
         if lines.is_empty() {

@@ -29,10 +29,14 @@ const renderHealth = (severity, label, summary, safety) => {
   document.title = `${label} · Almandine`;
 };
 
-const describeDeployment = ({ node, shards, deployment: { nodes, health } }) => {
+const describeDeployment = ({ node, shards, deployment: { nodes, health, site } }) => {
   const serving = shards.filter((shard) => shard.slots !== 0), size = pluralize(nodes.length, 'node');
   const single = serving.filter((shard) => shard.members.length === 1).length;
-  const mode = ` This node's ack-mode is ${node.ack_mode}.`;
+  // A shard stays durable under a primary whose own parameter says otherwise.
+  const settings = nodes.filter((it) => it.is_primary && it.slots !== 0).map((it) => it.summary?.failover);
+  const modes = new Set(settings.map((it) => it && (it.is_durable ? 'durable' : 'async')));
+  const ackMode = modes.size === 0 || modes.has(undefined) ? '' : ` The ack-mode is ${[...modes].join(' or ')}.`;
+  const mode = (site?.role === 'standby' ? ' This site is the standby.' : '') + ackMode;
   if (node.mode === 'cluster') {
     const risk = single > 0 ? ` ${pluralize(single, 'shard')} ${single === 1 ? 'has' : 'have'} no replica.` : '';
     return `Cluster of ${size} in ${pluralize(serving.length, 'shard')}.${health === 'unavailable' ? '' : ' All slots are served.'}${risk}${mode}`;
@@ -46,7 +50,8 @@ const describeDeployment = ({ node, shards, deployment: { nodes, health } }) => 
 const describeBackup = ({ shards, deployment: { nodes } }) => {
   const newest = (shard) => Math.max(0, ...nodes.map((node) => (node.shard === shard && node.summary?.backed_up_ms) || 0));
   const times = [...shards.keys()].filter((i) => shards[i].slots !== 0).map(newest);
-  if (times.length === 0) return '';
+  const isAwaited = (node) => node.id !== null && isReachable(node) && !node.summary?.failover;
+  if (times.length === 0 || nodes.some(isAwaited)) return '';
   const oldest = Math.min(...times);
   return oldest > 0 ? `Last backup: ${formatTime(oldest)}.` : 'No complete backup is known to the running nodes.';
 };

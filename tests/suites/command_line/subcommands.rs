@@ -42,6 +42,11 @@ fn help_manual_and_completions_list_every_subcommand() {
         assert!(name == "service" || run.out.contains("Examples:"), "{name}");
         assert!(dir.path(&format!("almandine-{name}.1")).exists(), "{name}");
     }
+    let nested = almandine(&["standby", "promote", "--help"]).out;
+    assert!(
+        nested.contains("Examples:\n  almandine standby promote"),
+        "{nested}"
+    );
     assert!(almandine(&["help", "check"]).out.contains("--data"));
 }
 

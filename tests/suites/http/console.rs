@@ -84,6 +84,7 @@ fn console_shows_a_healthy_cluster_a_migration_and_a_lost_shard() {
     wait_for_keys(browser, "1,200");
     wait_for_text(browser, "#nodes", "<i>east</i>");
     wait_for_text(browser, "#slots-note", "16,384 of 16,384");
+    wait_for_text(browser, "#summary", "The ack-mode is async");
     wait_for_text(browser, "#safety", "No failure is tolerated");
     wait_for_text(browser, "#safety", "No complete backup");
     let dir = Directory::new();

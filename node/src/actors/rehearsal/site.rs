@@ -151,7 +151,7 @@ impl OtherSite {
 /// Counts only while the endpoint has clients, so that it can be turned on at the standby first.
 fn stranded_clients(node: &Node, active: &Capabilities) -> Option<Defect> {
     let text =
-        "cannot serve the clients of its endpoint, because the active site has no endpoint-port";
+        "cannot serve the clients of its endpoint because the active site has no endpoint-port";
     (node.clients.entry_count() > 0 && active.forwarded_clients.is_none())
         .then(|| Defect::new(DefectKind::Endpoint, text))
 }

@@ -33,7 +33,7 @@ pub(super) fn run(flags: &Flags) -> Result<()> {
     let epoch = paired(&operation.deployment)?.epoch;
     operation.rehearse_while(|deployment| {
         let site = deployment.site().filter(|it| !it.is_switching());
-        site.is_some_and(|it| it.peer_error().is_some() || uncompared(it).next().is_some())
+        site.is_some_and(|it| it.peer_error().is_some() || !uncompared(it).is_empty())
     })?;
     let site = paired(&operation.deployment)?;
     ensure!(
@@ -43,7 +43,14 @@ pub(super) fn run(flags: &Flags) -> Result<()> {
     let (is_new, becomes_active) = (!site.is_switching(), site.is_standby());
     if is_new {
         check(site)?;
-        require_fit(&obstacles(&operation.deployment, site), flags.force)?;
+        let (defects, uncompared) = (obstacles(&operation.deployment), uncompared(site));
+        let obstacles = [&uncompared[..], &defects].concat();
+        ensure!(
+            flags.force || uncompared.is_empty(),
+            "the sites cannot be compared:\n  {}\nWait until the primaries of both sites are up and in sync, or pass --force",
+            obstacles.join("\n  ")
+        );
+        require_fit(&obstacles, flags.force)?;
         operation.warn_of_denied_rehearsal();
     }
     let (here, there) = (
@@ -120,26 +127,26 @@ fn check(site: Site<'_>) -> Result<()> {
 }
 
 /// Returns what clients would notice after the switch, and what would keep the other site from following.
-fn obstacles(deployment: &Deployment, site: Site<'_>) -> Vec<String> {
+fn obstacles(deployment: &Deployment) -> Vec<String> {
     let facts = deployment.facts();
     let links = facts.describe_defects(|_, kind| kind == DefectKind::Site);
-    [facts.standby_unfitness(), links, uncompared(site).collect()].concat()
+    [facts.standby_unfitness(), links].concat()
 }
 
 /// Describes the shards whose primary has no defects to report only because it could not look for them.
-fn uncompared(site: Site<'_>) -> impl Iterator<Item = String> {
-    site.shards().filter_map(|node| {
+fn uncompared(site: Site<'_>) -> Vec<String> {
+    Vec::from_iter(site.shards().filter_map(|node| {
         let reason = match &node.info {
             Err(error) => error,
             Ok(_) if node.rehearsal.lacks_site_comparison => node
                 .get("site_peer_error")
-                .unwrap_or("the standby is syncing or loading this shard, or does not answer"),
+                .unwrap_or("it or its counterpart is syncing, loading or down"),
             Ok(_) => return None,
         };
         Some(format!(
             "{node} has not been compared with the other site: {reason}"
         ))
-    })
+    }))
 }
 
 /// Waits until attempt `number` has ended `epoch`.

@@ -86,7 +86,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "ebe3735eb7cb279cf7daf12ae46de8e98010515e6824d87b44364c600108f6f0"
+    almandine/pod-checksum: "a6b740fcc3fa94b2dc2d8cf2a5e0aca38b1124ed0cc94a904e396a2b8fc8ec94"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6

@@ -87,7 +87,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "3a433797fe87fb8437df33cf745662153077b54842f8e3c7c1d66d0cc8b70f98"
+    almandine/pod-checksum: "f741c933d32061c5887a36eeb37a212383d7d69f0bbb53d6457997ed2a712abc"
 spec:
   serviceName: almandine-nodes
   replicas: 3

@@ -10,6 +10,10 @@ use almandine_catalog::params::Params;
 use super::Reason;
 use super::log::{Event, Log};
 use super::snapshot::AclSnapshot;
+use super::user::User;
+
+/// Bounds the earlier versions of users that wait for [`Accounts::take_restricted`].
+const RESTRICTED_MAX: usize = 1024;
 
 /// The current ACL. Threads check [`Accounts::version`] at the start of a batch of requests and take the lock only if
 /// it has changed.
@@ -17,6 +21,7 @@ use super::snapshot::AclSnapshot;
 pub struct Accounts {
     acl: Mutex<Arc<AclSnapshot>>,
     version: AtomicU64,
+    restricted: Mutex<Vec<Arc<User>>>,
     /// Denied requests and failed authentication attempts.
     pub log: Log,
     denied: DenialCounters,
@@ -39,6 +44,7 @@ impl Accounts {
         Accounts {
             acl: Mutex::new(Arc::new(acl)),
             version: AtomicU64::new(1),
+            restricted: Mutex::default(),
             log: Log::default(),
             denied: DenialCounters::default(),
         }
@@ -73,8 +79,25 @@ impl Accounts {
         change(&mut changed)?;
         let after = Arc::new(changed);
         let before = std::mem::replace(&mut *acl, after.clone());
+        let mut restricted = self.restricted();
+        let is_restricted = |old: &&Arc<User>| {
+            (after.current_version_of(old)).is_some_and(|new| accepts_less(new, old))
+        };
+        restricted.extend(before.users().filter(is_restricted).cloned());
+        let excess = restricted.len().saturating_sub(RESTRICTED_MAX);
+        restricted.drain(..excess);
         self.version.fetch_add(1, Ordering::Release);
         Ok((before, after))
+    }
+
+    /// Returns the earlier versions of the users that have lost a way to log in since the last call, oldest first. A
+    /// comparison of two snapshots would miss a password that was added and removed between them.
+    pub fn take_restricted(&self) -> Vec<Arc<User>> {
+        std::mem::take(&mut self.restricted())
+    }
+
+    fn restricted(&self) -> MutexGuard<'_, Vec<Arc<User>>> {
+        (self.restricted.lock()).unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sets the default user's password from `requirepass`.
@@ -116,4 +139,13 @@ impl Accounts {
     fn lock(&self) -> MutexGuard<'_, Arc<AclSnapshot>> {
         self.acl.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn accepts_less(new: &User, old: &User) -> bool {
+    let mut token_rules = old.token_rules().iter();
+    old.is_enabled
+        && (!new.is_enabled
+            || (old.is_nopass && !new.is_nopass)
+            || old.passwords().iter().any(|it| !new.accepts_password(it))
+            || token_rules.any(|it| !new.has_token_rule(it.text())))
 }

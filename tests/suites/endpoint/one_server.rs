@@ -176,6 +176,18 @@ fn a_login_outlasts_its_password_on_every_shard_but_not_its_user() {
 }
 
 #[test]
+fn a_login_outlasts_a_password_that_another_shard_has_had_only_for_a_moment() {
+    let cluster = Deployment::cluster(durable(&[]), 2, 0);
+    let create = "ACL SETUSER app on >old ~* +@all";
+    cluster.direct(0).check(create, "OK");
+    let mut client = cluster.connect().after(&["AUTH app old"]);
+    let mut other = cluster.direct(1);
+    other.send_together(&[create, "ACL SETUSER app >new <old"]);
+    assert_eq!([other.receive(), other.receive()], ["OK", "OK"]);
+    client.check(&format!("INCR {}", cluster.tag(1)), "1");
+}
+
+#[test]
 fn logs_patterns_flushes_and_samples_cover_all_shards() {
     let cluster = Deployment::cluster(durable(&["--notify-keyspace-events", "K$"]), 2, 0);
     let tags = [0, 1].map(|shard| cluster.tag(shard));

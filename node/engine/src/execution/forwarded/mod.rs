@@ -67,7 +67,7 @@ impl Forwarding {
         Forwarding {
             policies: Policies::new(table::index(), node.mode().is_cluster()),
             receipts: Receipts::default(),
-            former_users: FormerUsers::new(&node.accounts),
+            former_users: FormerUsers::default(),
             current: None,
             waiting: BTreeMap::new(),
             switch_expires_ms: None,

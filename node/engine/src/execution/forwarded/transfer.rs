@@ -334,7 +334,7 @@ fn find_user(
     }
     let former = &mut core.forwarding.former_users;
     former.refresh(&core.node.accounts, core.keyspace.now_ms);
-    former.find(name, session.client.created_ms, accepts)
+    former.find(&acl, name, session.client.created_ms, accepts)
 }
 
 fn restore_options(core: &mut Core, session: &mut Session, options: &Options) -> Option<()> {

@@ -266,10 +266,12 @@ fn console_tracks_failover() {
     wait_for_text(&mut browser, "#health", "Unknown");
     cluster.restart(1).expect("the node starts again");
     browser.wait_until("document.body.dataset.link === 'live'");
-    let metrics = get(localhost(ports[2]), "/metrics", "").body;
-    let metrics = Exposition::read(&metrics).unwrap_or_else(|error| panic!("{error}"));
-    let failovers = metrics.series[r#"almandine_failovers_total{cause="automatic"}"#];
-    assert!(failovers >= 1.0, "{failovers}");
+    // The third node may learn of the failover only from the restarted one.
+    cluster.wait("the third node to count the failover", |_| {
+        let metrics = get(localhost(ports[2]), "/metrics", "").body;
+        let metrics = Exposition::read(&metrics).unwrap_or_else(|error| panic!("{error}"));
+        metrics.series[r#"almandine_failovers_total{cause="automatic"}"#] >= 1.0
+    });
 }
 
 /// The HTTP thread and the command thread both need the peers' state and that of the replication link.

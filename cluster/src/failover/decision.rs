@@ -27,6 +27,8 @@ const PROMISE_MS: u64 = 2000;
 const ATTEMPT_MS: u64 = 1500;
 /// How long a proposal may take before it counts as lost.
 const PROPOSAL_MS: u64 = 1000;
+/// A primary that runs sends its next heartbeat within this time, also in a large cluster.
+const OVERDUE_MS: u64 = 300;
 
 /// The Raft leader's request to stop renewing a primary's lease.
 #[derive(
@@ -333,21 +335,45 @@ impl Failover {
         if !self.grants.is_settled(now) || is_in_flight {
             return;
         }
-        if let Some(candidate) = self.candidate(shard, primary, now) {
-            let is_complete = self
-                .reported_data(candidate)
-                .is_some_and(|data| data.is_complete);
-            assert!(
-                shard_state.may_promote(candidate)
-                    && (is_complete || test_disables(Rule::PrimariesHaveCompleteData)),
-                "only a replica with a complete dataset of the shard is promoted"
-            );
-            let epoch = shard_state.epoch;
-            self.local.promote(shard, epoch, candidate, reason);
-            if let Some(failover) = self.decisions.failovers.get_mut(&shard) {
-                failover.proposed_at = Some(now);
-            }
+        let Some(candidate) = self.candidate(shard, primary, now) else {
+            return;
+        };
+        // The candidate may have failed together with the primary. Its promotion would stop an async shard, because no
+        // other replica could sync with it and become eligible. Soon it reports again, or is no longer the candidate.
+        if !self.has_outlived(candidate, primary, started_at) {
+            return;
         }
+        let is_complete = self
+            .reported_data(candidate)
+            .is_some_and(|data| data.is_complete);
+        assert!(
+            shard_state.may_promote(candidate)
+                && (is_complete || test_disables(Rule::PrimariesHaveCompleteData)),
+            "only a replica with a complete dataset of the shard is promoted"
+        );
+        let epoch = shard_state.epoch;
+        self.local.promote(shard, epoch, candidate, reason);
+        if let Some(failover) = self.decisions.failovers.get_mut(&shard) {
+            failover.proposed_at = Some(now);
+        }
+    }
+
+    /// Returns whether the replica has reported since the failure of the primary whose fencing started at `started_at`.
+    fn has_outlived(&self, replica: NodeId, primary: NodeId, started_at: u64) -> bool {
+        if replica == self.local.id() {
+            return true;
+        }
+        let primary_reported_at = self.detector.reported_at(primary);
+        let is_linked = self
+            .reported_data(replica)
+            .is_some_and(|data| data.is_linked);
+        let failed_by = if is_linked {
+            started_at.min(primary_reported_at + OVERDUE_MS)
+        } else {
+            // A replica reports the end of its link at once, which is often before the fencing starts.
+            started_at.min(primary_reported_at)
+        };
+        self.detector.reported_at(replica) >= failed_by
     }
 
     /// Starts a fencing attempt.

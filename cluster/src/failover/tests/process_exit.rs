@@ -86,6 +86,19 @@ fn drain_wait_is_bounded() {
     assert!(took > 150, "{took}");
 }
 
+/// Its last report is still recent when the wait for its stream ends, and it ranks before the surviving replica.
+#[test]
+fn a_replica_that_fails_together_with_its_primary_is_not_promoted() {
+    for phase_ms in (0..100).step_by(5) {
+        let mut world = world(&[3], 2);
+        world.run(world.now + phase_ms);
+        world.freeze(1);
+        world.kill_and_notify(0);
+        world.run_until(600, |world| world.primary(0) != 0);
+        assert_eq!(world.primary(0), 2, "{phase_ms} ms into a ping cycle");
+    }
+}
+
 #[test]
 fn forced_failover_is_released_when_the_exited_primarys_stream_has_ended() {
     use crate::failover::{DataState, Effect, Event};

@@ -231,6 +231,28 @@ fn a_standby_that_has_restarted_cannot_tell_the_age_of_lost_writes_and_keeps_the
     assert!(world.shards[first].is_refusing);
 }
 
+#[test]
+fn a_new_standby_can_tell_the_age_only_of_writes_since_its_first_contact() {
+    for (is_before_contact, is_refusing) in [(true, true), (false, false)] {
+        let mut world = World::new(Product::Redis);
+        if is_before_contact {
+            world.source.set("{b}late");
+        }
+        // The standby polls the source, but has not started its first sync.
+        (0..5).for_each(|_| world.round(|_| false));
+        if !is_before_contact {
+            world.source.set("{b}late");
+        }
+        world.settle();
+        world.owed.retain(|key| is_refusing || key != "{b}late");
+        world.source.fail_over(0, Some("{b}late"));
+        (0..40).for_each(|_| world.round(|_| true));
+        let first = &world.shards[world.mirror_of(0)];
+        assert_eq!(first.is_refusing, is_refusing);
+        assert_eq!(first.keys.contains("{b}late"), is_refusing);
+    }
+}
+
 fn change_source(world: &mut World, rng: &mut Rng, step: usize) {
     let tag = TAGS[rng.below(TAGS.len())];
     let (slot, source) = (slot_of(tag), &mut world.source);
@@ -307,7 +329,7 @@ fn follow_random_events(seed: u64) -> usize {
 #[test]
 fn every_complete_slot_has_all_its_keys_after_every_event() {
     let number = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
-    let first: u64 = number("TEST_SEED", 0);
+    let first: u64 = number("TEST_SEED", 1000);
     let mut releases = 0;
     for seed in (0..number("TEST_RUNS", 200)).map(|run| first.wrapping_add(run)) {
         let result = catch_unwind(AssertUnwindSafe(|| follow_random_events(seed)));

@@ -181,8 +181,20 @@ pub(super) fn resume(trial: &mut Trial) -> Done {
         ..
     } = trial.entry.take().ok_or("no entry node")?;
     await_endpoint(trial, &witness)?;
+    await_snapshot_retries(trial)?;
     trial.entry = Some(Entry::start(witness, clients, generation + 1)?);
     Ok(())
+}
+
+/// A failed snapshot outlasts the fault of the disk: as in Redis, writes get MISCONF until the next attempt succeeds.
+fn await_snapshot_retries(trial: &mut Trial) -> Done {
+    if trial.setting.persistence != Persistence::Snapshots {
+        return Ok(());
+    }
+    trial.wait("the failed snapshots to be repeated", |trial| {
+        let has_saved = |it: &Host| it.info("persistence", "rdb_last_bgsave_status") == "ok";
+        trial.nodes.iter().all(has_saved)
+    })
 }
 
 /// Checks that the application continues, and then stops it and checks its keys.

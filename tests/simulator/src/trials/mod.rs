@@ -71,6 +71,24 @@ pub(crate) struct Options {
     verbose: u8,
 }
 
+impl Options {
+    /// Returns the arguments that repeat a case of `crash-points`.
+    fn repeat_case(self, case: &str) -> String {
+        let (tier, seed) = (self.tier_flag(), self.seed);
+        format!("crash-points{tier} --seed {seed} --only {case}")
+    }
+
+    /// Returns the arguments that repeat a schedule.
+    fn repeat_schedule(self, subject: Subject, seed: u64) -> String {
+        let (subject, tier) = (subject.flag(), self.tier_flag());
+        format!("schedules{subject}{tier} --seed {seed}")
+    }
+
+    fn tier_flag(self) -> &'static str {
+        if self.tier { " --tier" } else { "" }
+    }
+}
+
 #[derive(Debug, clap::Args)]
 pub(crate) struct Selection {
     /// Only the cases whose name, such as rewrite-aof/aof/durable, starts with one of these
@@ -142,7 +160,7 @@ pub(crate) fn crash_points(options: Options, selection: &Selection) {
             }
             for fault in [Fault::Kill, Fault::PowerLoss(Survivors::Nothing)] {
                 let trigger = selection.trigger(fault, options);
-                let name = format!("crash-points --seed {} --only {case}", options.seed);
+                let name = options.repeat_case(&case);
                 simulate(&mut children, options, name, move || {
                     crash_at_each_step(Trial::new(setting, fault, options), operation, trigger)
                 });
@@ -202,7 +220,7 @@ pub(crate) fn schedules(options: Options, count: u64, subject: Subject) {
     while first < end {
         let seed = first / SCHEDULES_PER_DEPLOYMENT;
         let seeds = first..end.min((seed + 1).saturating_mul(SCHEDULES_PER_DEPLOYMENT));
-        let name = format!("schedules{} --seed {first}", subject.flag());
+        let name = options.repeat_schedule(subject, first);
         first = seeds.end;
         let options = Options { seed, ..options };
         simulate(&mut children, options, name, move || match subject {

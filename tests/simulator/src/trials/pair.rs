@@ -116,7 +116,7 @@ pub(super) fn crash_points(children: &mut Children, options: Options, selection:
             let trial = move || Trial::new(setting, Fault::Kill, options);
             let kind = if is_group { "group" } else { "cluster" };
             let suffix = format!("{kind}/{mode:?}/{}", pair.policy()).to_lowercase();
-            let name = |case: &str| format!("crash-points --seed {} --only {case}", options.seed);
+            let name = |case: &str| options.repeat_case(case);
             // The Raft leader stays, so it is the primary in one direction and the replica in the other.
             for (direction, is_back) in [("forth", false), ("back", true)] {
                 let case = format!("pair-loss/{suffix}/{direction}");

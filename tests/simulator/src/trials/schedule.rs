@@ -11,7 +11,9 @@ use super::host::Host;
 use super::keys::{moving_slot, request};
 use super::trial::{Done, Mode, Setting, Trial};
 use super::tripwire::{self, Fault, Trigger};
-use super::{Options, churn, clocks, databases, endpoint, eviction, releases, report, reshapes};
+use super::{
+    Options, Subject, churn, clocks, databases, endpoint, eviction, releases, report, reshapes,
+};
 use crate::os::forks::Side;
 use crate::os::{self, Condition, Survivors};
 
@@ -63,7 +65,9 @@ pub(super) fn run_all(options: Options, seeds: Range<u64>) -> Done {
         releases::mix(&mut trial, &mut rng)?;
     }
     for seed in seeds {
-        if os::outside(|| report::branch(format!("schedules --seed {seed}"))) == Side::Child {
+        if os::outside(|| report::branch(options.repeat_schedule(Subject::OneSite, seed)))
+            == Side::Child
+        {
             os::reseed(seed);
             let result = run(&mut trial, &mut Rng::new(!seed));
             report::finish(result.map_err(|error| {

@@ -31,7 +31,7 @@ use super::keys::{HOME, TAGS, moving_slot, request};
 use super::schedule::{choose, send, shut_down};
 use super::trial::{Done, Mode, Persistence, Setting, Trial};
 use super::tripwire::Fault;
-use super::{Options, databases, endpoint, report, reshapes};
+use super::{Options, Subject, databases, endpoint, report, reshapes};
 use crate::os;
 use crate::os::forks::Side;
 
@@ -104,7 +104,7 @@ pub(super) fn run_all(options: Options, seeds: Range<u64>) -> Done {
         }
     }
     for seed in seeds {
-        if os::outside(|| report::branch(format!("schedules --endpoint --seed {seed}")))
+        if os::outside(|| report::branch(options.repeat_schedule(Subject::Endpoint, seed)))
             == Side::Child
         {
             os::reseed(seed);

@@ -7,6 +7,7 @@ mod clients;
 pub(super) mod operations;
 mod promotions;
 mod quarantine;
+mod refusals;
 pub(super) mod schedule;
 
 use std::collections::BTreeSet;
@@ -111,11 +112,29 @@ impl Sites {
         self.converge().map(drop)
     }
 
+    /// Like [`Sites::follow`] after a fault in the first sync. It resolves an [expected refusal](refusals) as the manual says.
+    fn resume_follow(&mut self) -> Done {
+        self.request_follow()?;
+        self.wait("the sites to converge", |sites| {
+            active_site(sites).is_some() || sites[1].nodes.iter().any(refusals::is_refusing)
+        })?;
+        let line = self.follow_command();
+        let [source, standby] = &self.sites;
+        for node in standby.nodes.iter().filter(|it| refusals::is_refusing(it)) {
+            refusals::check_reason(node, source)?;
+            os::note(node.id, &line);
+            node.call(&line)?;
+        }
+        self.converge().map(drop)
+    }
+
+    fn follow_command(&self) -> String {
+        let source = self.sites[0].nodes[0].address();
+        format!("CLUSTER STANDBY FOLLOW {source}")
+    }
+
     fn request_follow(&mut self) -> Done {
-        let line = format!(
-            "CLUSTER STANDBY FOLLOW {}",
-            self.sites[0].nodes[0].address()
-        );
+        let line = self.follow_command();
         // A second FOLLOW would be an operator's consent to a resync.
         self.sites[1].wait("FOLLOW to be accepted", |site| {
             site.nodes

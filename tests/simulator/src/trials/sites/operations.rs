@@ -87,7 +87,7 @@ const FOLLOW: Operation = Operation {
                 .iter()
                 .all(|it| !it.text("INFO server").is_empty())
         })?;
-        it.follow()
+        it.resume_follow()
     },
     ..SWITCH
 };
@@ -263,7 +263,7 @@ pub(crate) fn crash_points(children: &mut Children, options: Options, selection:
             let case = format!("{}/{shape:?}/{mode:?}", operation.name).to_lowercase();
             for &fault in operation.faults.iter().filter(|_| selection.has(&case)) {
                 let trigger = selection.trigger(fault, options);
-                let name = format!("crash-points --seed {} --only {case}", options.seed);
+                let name = options.repeat_case(&case);
                 simulate(children, options, name, move || {
                     crash_at_each_step(Sites::start(shape, mode, options)?, operation, trigger)
                 });

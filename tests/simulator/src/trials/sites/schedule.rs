@@ -33,9 +33,7 @@ pub(crate) fn run_all(options: Options, seeds: Range<u64>, subject: Subject) -> 
     sites.follow()?;
     sites.sites[1].save(Persistence::Aof)?;
     for seed in seeds {
-        if os::outside(|| report::branch(format!("schedules{} --seed {seed}", subject.flag())))
-            == Side::Child
-        {
+        if os::outside(|| report::branch(options.repeat_schedule(subject, seed))) == Side::Child {
             os::reseed(seed);
             let result = run(&mut sites, &mut Rng::new(!seed));
             report::finish(result.map_err(|error| format!("with {shape:?} and {mode:?}, {error}")));

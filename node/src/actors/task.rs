@@ -2,6 +2,7 @@
 //! loops, so `.clippy.toml` forbids the bare functions.
 
 use std::panic::Location;
+use std::pin::Pin;
 use std::{io, thread};
 
 use actix::System;
@@ -35,7 +36,14 @@ impl<T> Drop for AbortOnDrop<T> {
 /// Runs `task` on this thread. If it panics, the process exits.
 #[track_caller]
 pub(crate) fn spawn<T: 'static>(task: impl Future<Output = T> + 'static) -> JoinHandle<T> {
-    let started_at = Location::caller();
+    spawn_supervised(Box::pin(task), Location::caller())
+}
+
+/// Takes a boxed future, because Tokio's code for a task would otherwise be compiled again for each caller.
+fn spawn_supervised<T: 'static>(
+    task: Pin<Box<dyn Future<Output = T>>>,
+    started_at: &'static Location<'static>,
+) -> JoinHandle<T> {
     spawn_connection(async move {
         let system = System::current();
         let _supervised = Supervised { system, started_at };

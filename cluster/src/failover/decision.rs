@@ -27,7 +27,7 @@ const PROMISE_MS: u64 = 2000;
 const ATTEMPT_MS: u64 = 1500;
 /// How long a proposal may take before it counts as lost.
 const PROPOSAL_MS: u64 = 1000;
-/// A primary that runs sends its next heartbeat within this time, also in a large cluster.
+/// A node that runs sends its next heartbeat within this time, also in a large cluster.
 const OVERDUE_MS: u64 = 300;
 
 /// The Raft leader's request to stop renewing a primary's lease.
@@ -340,7 +340,7 @@ impl Failover {
         };
         // The candidate may have failed together with the primary. Its promotion would stop an async shard, because no
         // other replica could sync with it and become eligible. Soon it reports again, or is no longer the candidate.
-        if !self.has_outlived(candidate, primary, started_at) {
+        if has_failed && !self.has_outlived_primary(candidate, last_seen_at) {
             return;
         }
         let is_complete = self
@@ -358,22 +358,18 @@ impl Failover {
         }
     }
 
-    /// Returns whether the replica has reported since the failure of the primary whose fencing started at `started_at`.
-    fn has_outlived(&self, replica: NodeId, primary: NodeId, started_at: u64) -> bool {
+    /// Returns whether the replica's reports show that it still ran after its primary, last seen at that time, had failed.
+    fn has_outlived_primary(&self, replica: NodeId, last_seen_at: u64) -> bool {
         if replica == self.local.id() {
             return true;
         }
-        let primary_reported_at = self.detector.reported_at(primary);
-        let is_linked = self
+        // A replica reports the end of its link at once, so a failover after a kill need not wait.
+        let is_unlinked = self
             .reported_data(replica)
-            .is_some_and(|data| data.is_linked);
-        let failed_by = if is_linked {
-            started_at.min(primary_reported_at + OVERDUE_MS)
-        } else {
-            // A replica reports the end of its link at once, which is often before the fencing starts.
-            started_at.min(primary_reported_at)
-        };
-        self.detector.reported_at(replica) >= failed_by
+            .is_some_and(|data| !data.is_linked);
+        let was_just_linked = self.detector.linked_at(replica) + OVERDUE_MS >= last_seen_at;
+        let has_reported_later = self.detector.reported_at(replica) >= last_seen_at + OVERDUE_MS;
+        (is_unlinked && was_just_linked) || has_reported_later
     }
 
     /// Starts a fencing attempt.

@@ -1,8 +1,11 @@
 //! The one refusal of a link that a trial expects.
 //!
 //! In async mode, a power loss takes back the source's last second of writes. A standby follows such a source by itself
-//! only if it knows that those writes are recent. It cannot know that of writes from before its first sync, so it keeps
+//! only if it knows that those writes are recent. It cannot know that of writes from before its first contact, so it keeps
 //! them until an operator repeats FOLLOW.
+//!
+//! No reply shows the source's offset at that contact. The check here takes the first snapshot instead, which is a few round
+//! trips later. `node/link/tests` covers the writes in between.
 
 use crate::os;
 use crate::trials::host::Host;

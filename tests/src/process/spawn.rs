@@ -7,8 +7,11 @@ use std::io;
 use std::process::{Child, Command};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Mutex, OnceLock};
+use std::time::{Duration, Instant};
 
 use crate::sys;
+
+const TRIM_INTERVAL: Duration = Duration::from_secs(2);
 
 struct SpawnRequest {
     command: Command,
@@ -38,7 +41,13 @@ pub(crate) fn spawn(command: Command, cpu: Option<usize>) -> io::Result<Child> {
 fn start_spawner() -> Sender<SpawnRequest> {
     let (requests, inbox) = channel::<SpawnRequest>();
     std::thread::spawn(move || {
+        let mut trimmed_at = Instant::now();
         for mut request in inbox {
+            // A fork copies the page tables, also for the hundreds of megabytes that earlier tests have freed.
+            if trimmed_at.elapsed() > TRIM_INTERVAL {
+                sys::release_free_memory();
+                trimmed_at = Instant::now();
+            }
             sys::kill_with_parent(&mut request.command, request.cpu);
             // The caller is gone, so kill the child.
             if let Err(unwanted) = request.reply.send(request.command.spawn())

@@ -29,6 +29,15 @@ pub fn kill_with_parent(command: &mut Command, cpu: Option<usize>) {
     }
 }
 
+/// Returns the free memory of this process to the kernel. Other C libraries than glibc do not retain it.
+pub fn release_free_memory() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: it has no preconditions.
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}
+
 /// System calls that the packaged systemd units forbid and that a server might attempt: setting priorities, limits,
 /// ownership and NUMA policy.
 const FORBIDDEN: &[libc::c_long] = &[

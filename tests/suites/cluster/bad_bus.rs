@@ -166,13 +166,19 @@ fn wrong_secret_prevents_joining() {
         cluster.add(&["--cluster-secret", secret]);
     }
     cluster.meet(0, 1);
-    for outsider in [2, 3] {
-        for (initiator, other) in [(outsider, 0), (0, outsider)] {
-            let (port, bus_port) = (cluster.port(other), cluster.bus(other).port());
-            let line = format!("CLUSTER MEET 127.0.0.1 {port} {bus_port}");
-            let reply = cluster.call(initiator, &line);
-            assert!(reply.is_error(), "{initiator} meets {other}: {reply:?}");
-        }
+    // Each attempt fails only after a timeout, so the nodes wait at the same time.
+    for attempts in [&[(2, 0), (3, 0), (0, 2)][..], &[(0, 3)]] {
+        std::thread::scope(|scope| {
+            for &(initiator, other) in attempts {
+                let (port, bus_port) = (cluster.port(other), cluster.bus(other).port());
+                let mut client = cluster.client(initiator);
+                scope.spawn(move || {
+                    let line = format!("CLUSTER MEET 127.0.0.1 {port} {bus_port}");
+                    let reply = client.line(&line).expect("the node replies");
+                    assert!(reply.is_error(), "{initiator} meets {other}: {reply:?}");
+                });
+            }
+        });
     }
     wait_for_drops(&cluster, 0, "tag", 2);
     for (number, known) in [(0, "2"), (1, "2"), (2, "1"), (3, "1")] {

@@ -1,7 +1,7 @@
 //! Goes through the parameter table, for a replica and for a standby.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::{fs, thread};
 
 use almandine_cluster::health::Relation;
 use almandine_probe::free_port;
@@ -67,14 +67,25 @@ fn change(pair: &mut Pair, settings: &[(&str, String)]) {
     }
 }
 
-/// Tries the harmful values one at a time.
+/// A node reports a difference only once it has lasted for a while, so several pairs share the cases.
 fn harmful_values_are_refused(relation: Relation) {
-    let (mut pair, files) = (Pair::start(relation, storage(relation), &[]), Files::new());
+    const PAIRS: usize = 3;
     let mut cases = cases(relation);
     cases.retain(|it| it.outcome != Outcome::Harmless);
     let mut seen = BTreeSet::new();
     cases.retain(|it| seen.insert(it.settings.clone()));
-    for case in &cases {
+    thread::scope(|scope| {
+        for first in 0..PAIRS {
+            let share = cases.iter().skip(first).step_by(PAIRS);
+            scope.spawn(move || try_each(relation, share));
+        }
+    });
+}
+
+/// Tries harmful values one at a time.
+fn try_each<'a>(relation: Relation, cases: impl Iterator<Item = &'a Case>) {
+    let (mut pair, files) = (Pair::start(relation, storage(relation), &[]), Files::new());
+    for case in cases {
         let settings = files.settings(case);
         eprintln!("{settings:?}");
         let mut client = pair.successor();

@@ -86,7 +86,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "a6b740fcc3fa94b2dc2d8cf2a5e0aca38b1124ed0cc94a904e396a2b8fc8ec94"
+    almandine/pod-checksum: "a922f9b5e8e106cd4a82781a5584d6019c2a77b28adc7b513b6bf00f6b9e8148"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6
@@ -121,7 +121,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine-cluster}
       containers:
         - name: almandine
-          image: "almandine:0.9.1"
+          image: "almandine:0.10.0"
           imagePullPolicy: IfNotPresent
           args:
             - --ack-mode

@@ -87,7 +87,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "f741c933d32061c5887a36eeb37a212383d7d69f0bbb53d6457997ed2a712abc"
+    almandine/pod-checksum: "5b308cfd9838cb74be0a9404c7b230568f4c1c52a6c169cea2dcf27837359cc3"
 spec:
   serviceName: almandine-nodes
   replicas: 3
@@ -122,7 +122,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine}
       containers:
         - name: almandine
-          image: "almandine:0.9.1"
+          image: "almandine:0.10.0"
           imagePullPolicy: IfNotPresent
           args:
             - --ack-mode

@@ -1,4 +1,4 @@
-# A write load for the setup lines of the manual; see suites/docs/examples.rs.
+# A write load for the setup lines of the manual; see suites/docs.rs.
 
 # Writes new keys through the given ports, and lists those that were acknowledged in the file `acknowledged`.
 start_load() {

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Deployments for the setup lines of the manual; see suites/docs/examples.rs.
+# Deployments for the setup lines of the manual; see suites/docs.rs.
 
 # Starts nodes from the configuration file $1 on the given ports, and waits until all are healthy.
 start_nodes() {

@@ -27,6 +27,7 @@
 //!   load.rs          background load for tests
 //!   flags.rs         command-line flags of the tools and benchmarks
 //!   facts.rs         command metadata as reported by a server
+//!   repository.rs    where the sources and the manual are
 //!   sys/             system calls that the standard library does not offer
 //! ```
 
@@ -49,6 +50,7 @@ pub mod maintenance;
 pub mod pods;
 pub mod pressure;
 pub mod process;
+pub mod repository;
 pub mod resp;
 pub mod resync_faults;
 pub mod scaling;

@@ -1,18 +1,16 @@
 //! The seed of the randomized tests.
 
-use std::time::SystemTime;
+/// Fixed, so that a test passes or fails for everyone alike. `.ci/explore` tries other seeds.
+const DEFAULT_SEED: u64 = 1000;
 
-/// Returns and prints `TEST_SEED`, or else a fresh seed.
+/// Returns and prints `TEST_SEED`, or else the default.
 ///
 /// # Panics
 /// If the variable is not a number.
 pub fn seed() -> u64 {
-    let now = SystemTime::UNIX_EPOCH
-        .elapsed()
-        .unwrap_or_default()
-        .as_secs();
-    let seed =
-        std::env::var("TEST_SEED").map_or(now, |it| it.parse().expect("TEST_SEED is a number"));
+    let seed = std::env::var("TEST_SEED").map_or(DEFAULT_SEED, |it| {
+        it.parse().expect("TEST_SEED is a number")
+    });
     eprintln!("TEST_SEED={seed}");
     seed
 }

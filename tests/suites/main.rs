@@ -1,5 +1,5 @@
-//! The tests that start the server or read the repository. Each folder is a feature of the manual. They are one
-//! program, so that they share one queue.
+//! The tests with real processes, besides the few of the quick tier. `.ci/long-tests` runs them. Each folder is a feature
+//! of the manual. They are one program, so that they share one queue.
 //!
 //! A test that needs an outside program, root or an optional kernel feature is ignored, with that reason.
 #![cfg(test)]
@@ -31,7 +31,6 @@ mod search;
 mod security;
 mod standby;
 mod successors;
-mod tidy;
 mod time_series;
 mod tls;
 mod verification;

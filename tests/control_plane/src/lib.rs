@@ -62,7 +62,7 @@ use almandine_cluster::switches::{self, Rule, Switches};
 use almandine_cluster::topology::{Change, Kind};
 use almandine_storage::Rng;
 
-pub use self::losses::{LossReport, lose_every_set_of_nodes};
+pub use self::losses::{Layout, LossReport, Outcome, Zones, lose_every_set_of_nodes};
 pub use self::scale::{ScaleReport, Traffic, grow_and_lose_zone};
 use self::world::World;
 

@@ -53,7 +53,7 @@ impl fmt::Display for LossReport {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Zones {
+pub enum Zones {
     None,
     /// The first primaries are in one zone, the replicas in another, and a witness in a third.
     Rooms,
@@ -62,17 +62,19 @@ enum Zones {
 }
 
 #[derive(Debug)]
-struct Layout {
+pub struct Layout {
     /// The number of nodes in each shard.
-    shards: Vec<usize>,
-    witnesses: usize,
-    zones: Zones,
-    seed: u64,
+    pub shards: Vec<usize>,
+    pub witnesses: usize,
+    pub zones: Zones,
+    pub seed: u64,
 }
 
-struct Outcome {
-    has_majority: bool,
-    serves: bool,
+/// What is left after one loss.
+pub struct Outcome {
+    /// Of the primaries.
+    pub has_majority: bool,
+    pub serves: bool,
 }
 
 /// Tries all layouts of up to `nodes_max` nodes, with and without a witness. The seed chooses their zones, settings and
@@ -125,7 +127,8 @@ fn partitions(sum: usize, largest: usize) -> Vec<Vec<usize>> {
 }
 
 impl Layout {
-    fn lose_every_set(&self) -> Result<Vec<Outcome>, String> {
+    /// Tries each loss that leaves a copy of every shard. Fails if `status` has predicted another outcome.
+    pub fn lose_every_set(&self) -> Result<Vec<Outcome>, String> {
         let (mut world, zones) = self.build()?;
         let settled_at = settle(&mut world)?;
         let redundancy = redundancy(&world)?;

@@ -1,5 +1,5 @@
 //! Captures the data directories and cluster bus frames of a release, as golden files that later versions must still
-//! read. `tests/golden.rs` reads them.
+//! read. `tests/quick/golden.rs` reads them.
 //!
 //! ```text
 //!   cargo run -p almandine-tests --example capture_golden -- BINARY tests/data/golden/releases/NAME [SCENARIO...]

@@ -1,33 +1,8 @@
-//! Runs the simulator. A failure prints the arguments that repeat it.
+//! The long runs of the simulator, for `.ci/long-tests`.
 
-use std::process::Command;
+mod program;
 
-/// Returns whether all trials have passed, and the output.
-fn simulate(line: &str) -> (bool, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_almandine-simulator"))
-        .args(line.split(' '))
-        .output()
-        .expect("the simulator starts");
-    (
-        output.status.success(),
-        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
-    )
-}
-
-#[track_caller]
-fn pass(line: &str) -> String {
-    let (has_passed, output) = simulate(&format!("{line} --seed {}", almandine_tests::seed()));
-    assert!(has_passed, "{output}");
-    output
-}
-
-macro_rules! simulations {
-    ($(fn $name:ident() $body:block)*) => {$(
-        #[test]
-        #[cfg_attr(not(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu")), ignore = "needs x86-64 Linux with glibc")]
-        fn $name() $body
-    )*};
-}
+use program::{pass, simulate, simulations};
 
 simulations! {
     fn the_aof_and_snapshots_survive_every_crash_point() {
@@ -83,7 +58,7 @@ simulations! {
         pass("crash-points --only address-change --points last");
     }
 
-    // `.ci/nightly` runs 10,000 with a fresh seed.
+    // `.ci/explore` tries new seeds.
     fn random_schedules_keep_their_promises_and_converge() {
         pass("schedules --count 200");
         pass("schedules --count 40 --tier");
@@ -112,17 +87,6 @@ simulations! {
 
     fn the_latest_promotion_wins_and_every_write_is_kept_or_quarantined() {
         pass("schedules --promotions --count 8");
-    }
-
-    fn a_seed_reproduces_a_run_exactly() {
-        let (_, batch) = simulate("schedules --seed 10 --count 20 -v");
-        let trials = Vec::from_iter(batch.lines().filter_map(|line| line.strip_prefix("ok ")));
-        assert_eq!(trials.len(), 20, "{batch}");
-        for trial in trials.into_iter().step_by(3) {
-            let (arguments, _trace) = trial.split_once(':').expect("a trace");
-            let (_, alone) = simulate(&format!("{arguments} -vv"));
-            assert!(alone.contains(trial), "expected {trial} in\n{alone}");
-        }
     }
 
     fn each_planted_bug_is_found() {

@@ -75,3 +75,35 @@ pub struct Plan {
     /// Whether the nodes use mutual TLS between them.
     pub has_tls: bool,
 }
+
+/// Runs `times` rounds of a scenario as a test, with four writers for each shard.
+///
+/// # Panics
+/// If a round fails, or no write was replicated.
+#[track_caller]
+pub fn assert_passes(
+    mode: ClusterMode,
+    ack_mode: AckMode,
+    scenario: Scenario,
+    shards: usize,
+    times: usize,
+) -> Report {
+    let plan = Plan {
+        mode,
+        scenario,
+        shards,
+        times,
+        seed: crate::seed(),
+        writers: 4,
+        ack_mode,
+        min_interval: Duration::ZERO,
+        has_tls: false,
+    };
+    eprintln!("{plan:?}");
+    let report = run(&plan, |line| eprintln!("{line}")).into_result();
+    let report = report.unwrap_or_else(|error| panic!("{error}"));
+    eprintln!("{report}");
+    assert_eq!(report.rounds, times);
+    assert!(report.replicated > 0, "{report}");
+    report
+}

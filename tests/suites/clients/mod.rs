@@ -1,6 +1,5 @@
 //! Connections, and the clients and tools that use them.
 
-mod connections;
 mod long_values;
 pub(crate) mod open_files;
 mod programs;

@@ -1,5 +1,5 @@
 //! Stress tests that run with both client transports, io_uring and epoll. All other tests use the node's default;
-//! `ALMANDINE_IO_URING=no cargo test` runs them with epoll.
+//! `ALMANDINE_IO_URING=no cargo test --test suites` runs them with epoll.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};

@@ -1,5 +1,4 @@
 //! What clients see during failovers.
 
-mod consistency;
 mod linearizability;
 mod under_load;

@@ -1,9 +1,9 @@
-//! A few failovers under load. `cargo run -p almandine-tests -- failovers` runs any number.
+//! Failovers under load, besides those of the quick tier. `cargo run -p almandine-tests -- failovers` runs any number.
 
 use std::time::Duration;
 
 use almandine_cluster::topology::AckMode;
-use almandine_tests::failovers::{ClusterMode, Plan, Report, Scenario, losses, run, soak};
+use almandine_tests::failovers::{ClusterMode, Report, Scenario, assert_passes, losses, soak};
 use almandine_tests::seed;
 
 #[track_caller]
@@ -13,46 +13,7 @@ fn run_async(scenario: Scenario, shards: usize, times: usize) -> Report {
 
 #[track_caller]
 fn run_cluster(ack_mode: AckMode, scenario: Scenario, shards: usize, times: usize) -> Report {
-    run_scenario(ClusterMode::Cluster, ack_mode, scenario, shards, times)
-}
-
-#[track_caller]
-fn run_scenario(
-    mode: ClusterMode,
-    ack_mode: AckMode,
-    scenario: Scenario,
-    shards: usize,
-    times: usize,
-) -> Report {
-    let plan = Plan {
-        mode,
-        scenario,
-        shards,
-        times,
-        seed: seed(),
-        writers: 4,
-        ack_mode,
-        min_interval: Duration::ZERO,
-        has_tls: false,
-    };
-    eprintln!("{plan:?}");
-    let report = run(&plan, |line| eprintln!("{line}")).into_result();
-    let report = report.unwrap_or_else(|error| panic!("{error}"));
-    eprintln!("{report}");
-    assert_eq!(report.rounds, times);
-    assert!(report.replicated > 0, "{report}");
-    report
-}
-
-#[test]
-fn two_nodes_take_over_from_each_other_by_force() {
-    run_async(Scenario::ForcedFailover, 1, 4);
-}
-
-#[test]
-fn a_killed_primary_of_three_is_replaced() {
-    let report = run_async(Scenario::Automatic, 1, 3);
-    assert_eq!(report.detected_exits, 3, "{report}");
+    assert_passes(ClusterMode::Cluster, ack_mode, scenario, shards, times)
 }
 
 #[test]
@@ -99,29 +60,13 @@ fn a_planned_failover_of_durable_nodes_loses_nothing() {
 /// Runs a scenario on a replication group.
 #[track_caller]
 fn run_group(ack_mode: AckMode, scenario: Scenario, times: usize) {
-    run_scenario(ClusterMode::Group, ack_mode, scenario, 1, times);
+    assert_passes(ClusterMode::Group, ack_mode, scenario, 1, times);
 }
 
 #[test]
 fn a_killed_primary_of_a_group_is_replaced() {
     run_group(AckMode::Async, Scenario::Automatic, 3);
     run_group(AckMode::Async, Scenario::Witness, 2);
-}
-
-#[test]
-fn nothing_acknowledged_is_lost_when_the_durable_primary_of_a_group_is_killed() {
-    run_group(AckMode::Durable, Scenario::Automatic, 3);
-}
-
-#[test]
-fn a_planned_failover_of_a_group_loses_nothing() {
-    run_group(AckMode::Async, Scenario::Planned, 4);
-    run_group(AckMode::Durable, Scenario::Planned, 4);
-}
-
-#[test]
-fn two_node_group_supports_forced_failover() {
-    run_group(AckMode::Durable, Scenario::ForcedFailover, 3);
 }
 
 #[test]

@@ -1,10 +1,8 @@
-//! Snapshots, the AOF and the files of other servers and releases, also after crashes and on failing disks.
+//! Snapshots, the AOF and the files of other servers, also after crashes and on failing disks.
 
 mod damaged_log;
 mod disk_full;
 mod foreign_files;
-mod golden;
-mod kills;
 mod rdb;
 mod routine_operations;
 mod snapshots_and_aof;

@@ -43,7 +43,7 @@ fn inputs(default_count: u64) -> impl Iterator<Item = u64> {
             .unwrap_or_else(|_| panic!("{name} is not a number: {text}")),
         Err(_) => default,
     };
-    let first = number("TEST_SEED", 1);
+    let first = number("TEST_SEED", 1000);
     first..first + number("FUZZ_INPUTS", default_count)
 }
 

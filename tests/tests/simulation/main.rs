@@ -1,4 +1,4 @@
-//! Deterministic simulation of the cluster state machine. `almandine-control-plane` runs more schedules.
+//! The long runs of the control plane's simulator, for `.ci/long-tests`. `almandine-control-plane` runs more schedules.
 //!
 //! A schedule is one simulated run, determined by its seed. A rule is a safety check of the server that the simulator
 //! can disable.
@@ -8,10 +8,10 @@ mod meta_store;
 use almandine_cluster::switches::{RULES, Rule};
 use almandine_control_plane::{
     Summary, failover_after_faults, form_group, grow_and_lose_zone, idle, lose_every_set_of_nodes,
-    run_many, run_seed,
+    run_many,
 };
 
-/// Fixed for reproducibility; `almandine-control-plane` explores new seeds.
+/// Fixed for reproducibility; `.ci/explore` tries new seeds.
 const SEEDS: std::ops::Range<u64> = 1000..3_000;
 
 #[test]
@@ -24,14 +24,6 @@ fn every_schedule_is_safe_and_converges() {
             "{} schedules failed, the first: {reason}\nto reproduce: cargo run -p almandine-control-plane -- --schedules 1 --seed {seed}",
             failures.len()
         );
-    }
-}
-
-#[test]
-fn schedules_that_once_failed_pass() {
-    // Twice each: a forgotten node took all slots, and a restored cluster lacked a replica after an early failover.
-    for seed in [1_798_724_591, 1_798_735_562, 1_798_734_066, 1_798_734_180] {
-        run_seed(seed).unwrap_or_else(|reason| panic!("seed {seed}: {reason}"));
     }
 }
 
@@ -107,14 +99,6 @@ fn simulator_detects_every_disabled_safety_rule() {
         undetected.is_empty(),
         "no schedule fails without {undetected:?}"
     );
-}
-
-#[test]
-fn simulation_is_deterministic() {
-    let trace = |seed| format!("{:?}", run_seed(seed));
-    for seed in 1..4 {
-        assert_eq!(trace(seed), trace(seed));
-    }
 }
 
 #[test]

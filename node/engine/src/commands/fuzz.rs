@@ -460,7 +460,7 @@ pub(crate) fn env_number(variable: &str, default: u64) -> u64 {
 #[test]
 fn handlers_survive_arbitrary_arguments() {
     let targets = targets();
-    let first = env_number("TEST_SEED", 1);
+    let first = env_number("TEST_SEED", 1000);
     let keyspaces = env_number("FUZZ_INPUTS", 200_000).div_ceil(REQUESTS_PER_KEYSPACE);
     let mut accepted = vec![0_u64; targets.len()];
     for seed in first..first + keyspaces {

@@ -84,7 +84,7 @@ fn request(template: &str, rng: &mut Rng) -> Vec<Vec<u8>> {
 
 #[test]
 fn every_value_is_restored_from_its_dump() {
-    let (first, mut fixture) = (env_number("TEST_SEED", 1), Fixture::new());
+    let (first, mut fixture) = (env_number("TEST_SEED", 1000), Fixture::new());
     let mut failures = Vec::new();
     'types: for templates in TYPES {
         let (templates, mut restored) = (Vec::from_iter(templates.split(';')), 0);

@@ -27,7 +27,7 @@ const COMPARISON_INTERVAL: usize = 4;
 fn seeds(divisor: u64) -> Range<u64> {
     let number =
         |name, default| std::env::var(name).map_or(default, |text| text.parse().expect(name));
-    let first = number("TEST_SEED", 1);
+    let first = number("TEST_SEED", 1000);
     let count =
         number("REPLAY_COMMANDS", 500_000_u64).div_ceil(divisor * REQUESTS_PER_SEQUENCE as u64);
     eprintln!("{count} sequences from seed {first}");

@@ -7,9 +7,7 @@ use crate::schema::{Catalog, Source};
 use crate::value::Value;
 
 pub(crate) fn seeded() -> Rng {
-    let fresh = || std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), 0);
-    let seed =
-        std::env::var("TEST_SEED").map_or_else(|_| fresh(), |it| it.parse().expect("a number"));
+    let seed = std::env::var("TEST_SEED").map_or(1000, |it| it.parse().expect("a number"));
     eprintln!("TEST_SEED={seed}");
     Rng::new(seed)
 }

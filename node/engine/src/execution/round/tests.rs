@@ -224,7 +224,7 @@ fn random_rounds_equal_serial_execution() {
                 .contains(almandine_catalog::Traits::FOLLOWS_RULES)
             && !RANDOM.contains(&command.name)
     });
-    let (first, mut taken) = (fuzz::env_number("TEST_SEED", 1), 0);
+    let (first, mut taken) = (fuzz::env_number("TEST_SEED", 1000), 0);
     let seeds = fuzz::env_number("FUZZ_INPUTS", 200_000).div_ceil(2000);
     for seed in first..first + seeds {
         eprintln!("seed {seed}");

@@ -7,7 +7,9 @@ mod words;
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+use almandine_tests::repository::root;
 
 /// APIs that each crate's invariants forbid in its product code.
 const FORBIDDEN_APIS: &[(&str, &[&str])] = &[
@@ -208,11 +210,6 @@ impl Source {
     }
 }
 
-fn root() -> PathBuf {
-    let root = Path::new(almandine_tests::DIR).parent();
-    root.expect("the workspace root").to_owned()
-}
-
 fn sources() -> Vec<Source> {
     let mut sources = Vec::new();
     for package in PACKAGES {
@@ -220,7 +217,7 @@ fn sources() -> Vec<Source> {
     }
     assert!(sources.len() > 100, "the sources are found");
     // This file contains every pattern that it searches for.
-    sources.retain(|source| source.path != "tests/suites/tidy/mod.rs");
+    sources.retain(|source| source.path != "tests/quick/tidy/mod.rs");
     sources.sort_by(|a, b| a.path.cmp(&b.path));
     sources
 }

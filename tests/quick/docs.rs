@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use almandine_catalog::params::{Change, Param, Successor, Support, TABLE};
 use almandine_engine::commands::table;
 use almandine_tests::facts;
+use almandine_tests::repository::{manual_pages, root};
 
 #[test]
 fn parameter_reference_is_current() {
@@ -68,30 +69,8 @@ fn every_alert_names_a_runbook_that_mentions_it() {
     }
 }
 
-fn root() -> PathBuf {
-    let root = Path::new(almandine_tests::DIR).parent();
-    root.expect("the workspace root").to_owned()
-}
-
 fn read(page: &Path) -> String {
     fs::read_to_string(page).unwrap_or_else(|error| panic!("{}: {error}", page.display()))
-}
-
-/// Returns the paths of the pages under `docs`, at any depth.
-pub(crate) fn manual_pages() -> Vec<PathBuf> {
-    let (mut folders, mut pages) = (vec![root().join("docs")], Vec::new());
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).expect("a folder of the manual") {
-            let path = entry.expect("an entry").path();
-            if path.is_dir() {
-                folders.push(path);
-            } else if path.extension().is_some_and(|it| it == "md") {
-                pages.push(path);
-            }
-        }
-    }
-    pages.sort();
-    pages
 }
 
 /// Returns the paths of all documentation pages.

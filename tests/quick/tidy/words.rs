@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use almandine_tests::repository::manual_pages;
+
 use super::{assert_none, root, sources};
 
 /// Rejected phrases, and what to write instead.
@@ -95,7 +97,7 @@ fn sources_use_standard_terms() {
 #[test]
 fn manual_and_status_page_use_standard_terms() {
     let mut found = Vec::new();
-    for page in crate::docs::tables_and_links::manual_pages() {
+    for page in manual_pages() {
         let name = page.strip_prefix(root()).expect("a page in the workspace");
         let text = fs::read_to_string(&page).expect("a text file");
         found.extend(violations(&name.to_string_lossy(), &text));

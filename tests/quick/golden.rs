@@ -238,8 +238,8 @@ fn bus_messages_of_every_release_decode_and_encode_unchanged() {
 /// Unknown fields are ignored, so a renamed field would otherwise go unnoticed.
 #[test]
 fn console_messages_keep_their_fields() {
-    let request = include_bytes!("../../data/golden/console-3/request.json").trim_ascii_end();
-    let reply = include_bytes!("../../data/golden/console-3/reply.json").trim_ascii_end();
+    let request = include_bytes!("../data/golden/console-3/request.json").trim_ascii_end();
+    let reply = include_bytes!("../data/golden/console-3/reply.json").trim_ascii_end();
     let encoded = summary::Request::decode(request).and_then(|it| it.encode());
     assert_eq!(encoded.expect("a valid request"), request);
     let encoded = summary::Reply::decode(reply).and_then(|it| it.encode());

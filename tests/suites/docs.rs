@@ -11,6 +11,7 @@ use std::thread;
 use std::time::Duration;
 
 use almandine_tests::process::{Directory, Tool, build};
+use almandine_tests::repository::{manual_pages, root};
 
 /// Languages of blocks that hold no shell commands.
 const OTHER_LANGUAGES: &[&str] = &[
@@ -31,8 +32,8 @@ trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 const PAGES_AT_ONCE: usize = 5;
 const PAGE_TIMEOUT: Duration = Duration::from_secs(240);
 const FUNCTIONS: &str = concat!(
-    include_str!("../../data/manual_load.sh"),
-    include_str!("../../data/manual_nodes.sh")
+    include_str!("../data/manual_load.sh"),
+    include_str!("../data/manual_nodes.sh")
 );
 
 /// The shell commands of one page.
@@ -73,8 +74,8 @@ fn commands(page: &Path) -> Commands {
 }
 
 fn pages() -> Vec<PathBuf> {
-    let mut pages = crate::docs::tables_and_links::manual_pages();
-    pages.push(Path::new(almandine_tests::DIR).join("../README.md"));
+    let mut pages = manual_pages();
+    pages.push(root().join("README.md"));
     pages
 }
 

@@ -1,0 +1,45 @@
+//! The simulator's part of the quick tier: a small sample of each kind of run, and the seeds that have once failed.
+
+mod program;
+
+use program::{pass, simulate, simulations};
+
+/// What `.ci/explore` or a user has found. A change to the server can give a seed another course, so a fault of the server
+/// also has a test that does not depend on one.
+const ONCE_FAILED: &[&str] = &[
+    // The source lost writes from before the standby's first sync, and the trial did not expect the refusal.
+    "crash-points --seed 1799092734 --only site-follow-alone/group/async --points incr.aof",
+    // The trial allowed no MISCONF between the repair of a disk and the next attempt to save.
+    "schedules --seed 770246",
+];
+
+simulations! {
+    fn a_few_crash_points_keep_the_promised_keys() {
+        pass("crash-points --only rewrite-aof/aof/standalone,promotion/aof/durable,full-resync/snapshots/async");
+    }
+
+    fn a_few_schedules_of_each_kind_keep_their_promises() {
+        pass("schedules --count 10");
+        pass("schedules --endpoint --count 2");
+        pass("schedules --sites --count 1");
+        pass("schedules --promotions --count 1");
+    }
+
+    fn seeds_that_once_failed_pass() {
+        for line in ONCE_FAILED {
+            let (has_passed, output) = simulate(line);
+            assert!(has_passed, "{output}");
+        }
+    }
+
+    fn a_seed_reproduces_a_run_exactly() {
+        let (_, batch) = simulate("schedules --seed 10 --count 20 -v");
+        let trials = Vec::from_iter(batch.lines().filter_map(|line| line.strip_prefix("ok ")));
+        assert_eq!(trials.len(), 20, "{batch}");
+        for trial in trials.into_iter().step_by(3) {
+            let (arguments, _trace) = trial.split_once(':').expect("a trace");
+            let (_, alone) = simulate(&format!("{arguments} -vv"));
+            assert!(alone.contains(trial), "expected {trial} in\n{alone}");
+        }
+    }
+}

@@ -1,4 +1,0 @@
-//! The manual.
-
-mod examples;
-pub(crate) mod tables_and_links;

@@ -463,10 +463,15 @@ fn handlers_survive_arbitrary_arguments() {
     let first = env_number("TEST_SEED", 1000);
     let keyspaces = env_number("FUZZ_INPUTS", 200_000).div_ceil(REQUESTS_PER_KEYSPACE);
     let mut accepted = vec![0_u64; targets.len()];
-    for seed in first..first + keyspaces {
+    // Few random requests for a command such as GEOADD are valid. Further keyspaces get only the commands that have had no
+    // success yet, so that the check at the end does not depend on the seed's luck.
+    let end = first + keyspaces;
+    for seed in first..end + keyspaces / 4 {
         let (mut fixture, mut rng) = (populated_fixture(seed), Rng::new(seed));
+        let is_wanted = |number: &usize| seed < end || accepted[*number] == 0;
+        let wanted = Vec::from_iter((0..targets.len()).filter(is_wanted));
         for _ in 0..REQUESTS_PER_KEYSPACE {
-            let number = rng.below(targets.len());
+            let number = wanted[rng.below(wanted.len())];
             let words = request(&targets[number], &mut rng);
             fixture.now_ms += rng.below(20) as i64;
             if rng.below(50) == 0 {

@@ -56,6 +56,10 @@ fn upgrade_and_roll_back(trial: &mut Trial) -> Done {
 
 /// Shuts a node down, and starts it as `release`.
 fn install(trial: &mut Trial, node: usize, release: ClusterVersion) -> Done {
+    // The other nodes count as settled without a crashed one. Stopping them too would lose the last copy in memory.
+    if trial.has_crashed() {
+        return Err("the upgrade stops, because a node has crashed".to_owned());
+    }
     let host = &mut trial.nodes[node];
     shut_down(host);
     if host.exit_code().is_none() {

@@ -43,11 +43,14 @@ impl Runner<'_> {
                 interrupted && sys::signal(pid, libc::SIGKILL).is_ok()
             });
             let started = self.fixture.cluster.restart(replica);
-            let is_replicating = |fixture: &Fixture| fixture.is_replicating(replica);
-            let synced = started.and_then(|()| {
-                self.fixture
-                    .wait("the replica has resynced", is_replicating)
-            });
+            // If the kill comes just after the resync, the replica may be promoted before it is seen replicating.
+            let has_data = |fixture: &Fixture| {
+                let mut client = fixture.cluster.client(replica);
+                fixture.is_replicating(replica)
+                    || info_contains(&mut client, "replication", &["connected_slaves:1"])
+            };
+            let synced =
+                started.and_then(|()| self.fixture.wait("the replica has resynced", has_data));
             has_synced.store(true, Ordering::Release);
             let interrupted = killer.join().map_err(|_| "panicked".to_owned())?;
             synced.map(|()| interrupted)

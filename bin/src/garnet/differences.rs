@@ -24,8 +24,9 @@ pub(crate) fn warnings(settings: &Settings, params: &Params) -> Vec<String> {
             .get(name)
             .is_some_and(|value| !["0", "false", "Default"].contains(&value))
     };
-    let ignored =
-        tuning::ignored().filter(|(name, _)| settings.flag(name).is_some() || is_set(name));
+    let ignored = tuning::ignored()
+        .filter(|(name, _)| settings.flag(name).is_some() || is_set(name))
+        .filter(|(name, _)| Some(*name) != settings.null_device());
     differences
         .chain(
             ignored.map(|(name, reason)| {
@@ -53,7 +54,23 @@ fn storage(settings: &Settings, params: &Params) -> Vec<Difference> {
                 .get(name)
                 .is_some_and(|value| !["0", "false", "no"].contains(&value))
         });
+    let keeps_keys = params.appendonly || !params.save.is_empty();
     vec![
+        (
+            settings.null_device().unwrap_or_default(),
+            settings.null_device().is_some()
+                && params.appendonly
+                && !settings.overrides("appendonly"),
+            "leaves the AOF on, because its files exist. To store nothing as Garnet does, stop the node and remove them",
+        ),
+        (
+            "clean-cluster-config",
+            settings.flag("clean-cluster-config").is_some()
+                && params.clean_cluster_config
+                && keeps_keys
+                && persists.is_some(),
+            "discards the membership but not the keys, and a node with keys cannot join a cluster. Omit the flag: the node rejoins by itself",
+        ),
         (
             "logdir",
             settings.lacks_checkpoint_dir(&params.dir)
@@ -72,7 +89,7 @@ fn storage(settings: &Settings, params: &Params) -> Vec<Difference> {
         ),
         (
             persists.unwrap_or_default(),
-            persists.is_some() && !settings.is_on("recover"),
+            persists.is_some() && keeps_keys && !settings.is_on("recover"),
             "keeps data that is loaded at every start, whereas Garnet would start empty. Add --recover to confirm that",
         ),
         (

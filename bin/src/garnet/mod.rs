@@ -29,6 +29,7 @@ const TRANSLATED: &[&str] = &[
     "aad-issuers",
     "aad-validate-acl-username",
     "aof-commit-wait",
+    "aof-null-device",
     "auth",
     "checkpoint-freq",
     "cluster-password",
@@ -128,19 +129,27 @@ pub(crate) fn check_dirs(settings: &Settings, params: &Params) -> Result<(), Str
     )
 }
 
+fn has_file(params: &Params, name: &str) -> bool {
+    !name.is_empty() && Path::new(&params.dir).join(name).exists()
+}
+
+fn has_aof_files(params: &Params) -> bool {
+    has_file(params, &params.appenddirname) || has_file(params, &params.appendfilename)
+}
+
 fn check_dir(params: &Params, dir: &str) -> Result<(), String> {
-    let exists = |name: &str| !name.is_empty() && Path::new(&params.dir).join(name).exists();
-    let has_aof =
-        params.appendonly && (exists(&params.appenddirname) || exists(&params.appendfilename));
-    let is_member = params.runs_raft() && exists(&params.cluster_config_file);
+    let has_aof = params.appendonly && has_aof_files(params);
+    let is_member = params.runs_raft() && has_file(params, &params.cluster_config_file);
     match DATA_PATHS
         .into_iter()
         .find(|path| Path::new(dir).join(path).exists())
     {
-        Some(path) if !has_aof && !is_member && !exists(&params.dbfilename) => Err(format!(
-            "{dir} holds Garnet's data ({path}), which Almandine cannot load. Name another directory with \
+        Some(path) if !has_aof && !is_member && !has_file(params, &params.dbfilename) => {
+            Err(format!(
+                "{dir} holds Garnet's data ({path}), which Almandine cannot load. Name another directory with \
              --checkpointdir, and copy the keys from the running Garnet server with `almandine import`"
-        )),
+            ))
+        }
         _ => Ok(()),
     }
 }

@@ -123,6 +123,14 @@ impl Settings {
         self.is("auth", "ACL") || self.is("auth", "AclWithAad")
     }
 
+    /// Returns the setting by which Garnet would discard what it writes to its AOF, if any.
+    pub(super) fn null_device(&self) -> Option<&'static str> {
+        if self.is_on("aof-null-device") {
+            return Some("aof-null-device");
+        }
+        self.is("device-type", "Null").then_some("device-type")
+    }
+
     /// Returns the value of a boolean, if it is given.
     pub(super) fn switch(&self, name: &str) -> Result<Option<bool>, SettingError> {
         match self.get(name).map(|value| yes_or_no(OsStr::new(value))) {

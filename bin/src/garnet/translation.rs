@@ -9,7 +9,10 @@ use almandine_catalog::params::Params;
 use almandine_catalog::params::layers::{Account, Layers};
 use almandine_storage::formats::disk::{Disk, RealDisk};
 
-use super::{ALREADY_ON, Origin, SettingError, Settings, log_level, tuning, yes_or_no};
+use super::{
+    ALREADY_ON, Origin, SettingError, Settings, has_aof_files, has_file, log_level, tuning,
+    yes_or_no,
+};
 
 /// Settings whose values need no translation, and their parameters.
 const VERBATIM: [(&str, &str); 9] = [
@@ -377,7 +380,25 @@ pub(crate) fn reconcile(settings: &Settings, params: &mut Params, accounts: &[Ac
     if is_implied("maxmemory-policy") && params.has_tier() {
         params.maxmemory_policy = Params::default().maxmemory_policy;
     }
+    settings.switch("aof-null-device")?;
+    if settings.null_device().is_some() {
+        store_nothing(settings, params);
+    }
     Ok(())
+}
+
+/// Turns off the files that Garnet would send to its null device. Files that exist may hold the only copy of their keys,
+/// so they stay in use.
+fn store_nothing(settings: &Settings, params: &mut Params) {
+    if !settings.overrides("appendonly") && !has_aof_files(params) {
+        params.appendonly = false;
+    }
+    let wants_snapshots = settings.is_on("recover")
+        || settings.get("checkpoint-freq").is_some_and(|it| it != "0")
+        || settings.overrides("save");
+    if !wants_snapshots && !has_file(params, &params.dbfilename) {
+        params.save.clear();
+    }
 }
 
 /// Parses a size such as `64m` or `4MB`. All units are binary.

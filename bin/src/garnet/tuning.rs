@@ -18,12 +18,15 @@ const GROUPS: &[(&str, &str)] = &[
          device-type device-io-backend device-completion-threads device-throttle-limit device-io-contexts \
          device-queue-depth device-uring-sqpoll device-uring-sqpoll-idle-ms device-aio-max-devices \
          use-native-device-linux storage-string storage-service-uri storage-managed-identity compaction-freq \
-         compaction-type compaction-force-delete compaction-max-segments index-overflow-threshold",
+         compaction-type compaction-force-delete compaction-max-segments index-overflow-threshold \
+         obj-heap-memory obj-log-memory obj-total-memory obj-memory obj-page obj-segment obj-index obj-index-max-size \
+         obj-mutable-percent obj-copy-reads-to-tail obj-compaction-max-segments obj-readcache obj-readcache-page \
+         obj-readcache-log-memory obj-readcache-heap-memory reviv-obj-bin-record-count",
     ),
     (
         "persistence uses Redis AOF and RDB files; see --appendonly and --save, --appendfsync and --auto-aof-rewrite-min-size",
         "checkpoint-throttle-delay aof-memory aof-page-size aof-segment-size aof-commit-freq aof-size-limit \
-         aof-size-limit-enforce-frequency aof-null-device fast-aof-truncate main-memory-replication \
+         aof-size-limit-enforce-frequency incsnap fast-commit fast-aof-truncate main-memory-replication \
          fast-commit-throttle aof-physical-sublog-count aof-replay-task-count aof-tail-witness-freq \
          aof-replay-drift-threshold aof-replay-drift-check-freq aof-replay-barrier-spin-us",
     ),

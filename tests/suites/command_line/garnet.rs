@@ -128,6 +128,37 @@ fn a_flag_with_another_meaning_warns_until_the_named_one_is_added() {
 }
 
 #[test]
+fn a_null_device_stores_nothing_unless_there_are_files_to_keep() {
+    for (flags, has_snapshots) in [
+        ("--aof --aof-null-device", false),
+        ("--aof --device-type Null", false),
+        ("--aof --aof-null-device --checkpoint-freq 30", true),
+    ] {
+        let mut node = Node::start("null", "", &[], &Vec::from_iter(flags.split(' ')), "");
+        assert_eq!(node.get("appendonly"), "no", "{flags}");
+        assert_eq!(node.get("save").is_empty(), !has_snapshots, "{flags}");
+    }
+    let dir = TempDir::new("null-with-files");
+    fs::create_dir(dir.path("appendonlydir")).unwrap();
+    let (code, output) = check(&dir, "--aof --aof-null-device");
+    assert!(
+        code == 0 && output.contains("leaves the AOF on"),
+        "{output}"
+    );
+}
+
+#[test]
+fn the_tuning_flags_of_garnet_1_are_accepted() {
+    let flags = "--obj-heap-memory 1g --obj-log-memory 32m --obj-index 16m --fast-commit";
+    let (code, output) = check(&TempDir::new("version-1"), flags);
+    assert_eq!(
+        (code, output.matches("has no effect").count()),
+        (0, 4),
+        "{output}"
+    );
+}
+
+#[test]
 fn the_command_lines_of_garnet_s_guides_start() {
     let dir = TempDir::new("guides");
     let flags = format!(

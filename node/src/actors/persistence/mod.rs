@@ -148,7 +148,7 @@ impl PersistenceActor {
     ) -> Result<Self, LogError> {
         let (empty_memory, mut space) = (loaded.empty_memory, Space::default());
         space.record_loaded(loaded.snapshot_sizes, &node.params());
-        leftovers::remove(&node.params());
+        leftovers::remove(&node);
         let mut machine = Machine::new(open::initial_state(&node, loaded, is_complete)?);
         let saved_id_changes = match machine.files_mut() {
             Some(aof) => replace::save_initial_replication_ids(&node, aof)?,

@@ -99,6 +99,19 @@ fn unfinished_aof_of_an_earlier_release_yields_to_the_snapshot() {
 }
 
 #[test]
+fn a_node_without_save_points_removes_only_its_own_temporary_snapshots() {
+    let dir = with_snapshot();
+    let [own, foreign] = ["temp-7-dump.rdb", "temp-7-other.rdb"].map(|name| dir.path(name));
+    let mut node = start(&dir, "no").expect("the node starts");
+    for path in [&own, &foreign] {
+        File::create(path).expect("a file");
+    }
+    node.restart(&["--save", ""]);
+    assert_eq!(keys(&node), 100);
+    assert!(!own.exists() && foreign.exists());
+}
+
+#[test]
 fn unfinished_aof_of_an_earlier_release_yields_to_the_previous_aof() {
     let dir = Directory::new();
     let manifest = increment(1, 'h', 0) + &increment(2, 'i', 27) + STREAM;

@@ -211,6 +211,17 @@ impl Dataset {
         (state, changed)
     }
 
+    /// Returns whether the node has restarted without its latest writes, having synced with the current primary before.
+    pub fn has_lost_tail(&self, myself: NodeId, topology: &Topology, contents: Contents) -> bool {
+        let lineage = self.provenance.in_shard_of(myself, topology);
+        let shard = lineage.and_then(|it| topology.shards().get(&it.shard));
+        let was_synced = lineage.zip(shard).is_some_and(|(lineage, shard)| {
+            lineage.epoch == shard.epoch
+                || (lineage.primary, lineage.revision) == (shard.primary, shard.revision)
+        });
+        was_synced && contents == Contents::Partial
+    }
+
     /// Returns the node's position in this shard, and whether its data is known to belong there.
     fn position_in_shard(
         &self,

@@ -168,6 +168,12 @@ impl DefectKind {
         )
     }
 
+    /// Whether a primary that stops should rather keep its role than hand over to a replica with this defect. Parameters
+    /// differ during every rolling change of one, which must not interrupt the service.
+    pub fn is_harmful(self) -> bool {
+        self.impairs_reporter() && self != DefectKind::Parameters
+    }
+
     /// Whether a standby whose primary has this defect would serve badly.
     pub fn impairs_standby(self) -> bool {
         self.impairs_reporter() || self == DefectKind::Address

@@ -18,6 +18,11 @@ pub enum Bug {
     UnreadableFrame,
     UnleasedEviction,
     ForgottenDatabase,
+    ForgottenRestart,
+    IgnoredStaleness,
+    IgnoredStop,
+    DistrustedFinalSnapshot,
+    EndlessWait,
 }
 
 /// The bug of all nodes in this process.

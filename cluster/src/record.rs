@@ -184,7 +184,9 @@ pub(crate) fn snapshot_write(log: &Log) -> Write {
         learners: log.conf().learners.clone(),
         state: log.state().clone(),
     };
-    (SNAPSHOT.to_vec(), Some(encode(&snapshot)))
+    let mut bytes = encode(&snapshot);
+    snapshot.state.topology.append_annex(&mut bytes);
+    (SNAPSHOT.to_vec(), Some(bytes))
 }
 
 pub(crate) fn hard_state_write(hard: &HardState) -> Write {
@@ -241,7 +243,10 @@ pub(crate) fn read(records: &Records) -> Result<(Identity, Log, std::ops::Range<
         records.get(name).ok_or_else(missing)
     };
     let identity: Identity = decode(find(IDENTITY)?).map_err(|error| Damaged(error.0))?;
-    let snapshot: StoredSnapshot = decode(find(SNAPSHOT)?).map_err(|error| Damaged(error.0))?;
+    let stored = find(SNAPSHOT)?;
+    let mut snapshot: StoredSnapshot = decode(stored).map_err(|error| Damaged(error.0))?;
+    let topology = &mut snapshot.state.topology;
+    topology.read_annex(stored).map_err(Damaged)?;
     let hard = HardState::parse_from_bytes(find(HARD_STATE)?);
     let mut hard = hard.map_err(|error| Damaged(error.to_string()))?;
     let first = snapshot.last_compacted.0 + 1;

@@ -136,6 +136,8 @@ pub enum Refusal {
     NotInSync,
     /// This replica is already running a failover.
     FailoverInProgress,
+    /// A replica that is shutting down cannot take over.
+    ShuttingDown,
     /// The primary did not agree to pause.
     PrimaryDeclined,
     /// The primary has resumed writes.

@@ -78,6 +78,8 @@ features! {
     Databases: 15, true;
     /// Search indexes in eleven more languages, or with SVS-VAMANA.
     SearchLanguages: 16, true;
+    /// The message that reports restarts and clean stops, and the primary's records of stale replicas.
+    Standing: 17, false;
 }
 
 impl ClusterVersion {

@@ -84,6 +84,7 @@ struct Member {
     failover: Failover,
     dataset: Dataset,
     data: Option<DataState>,
+    has_lost_tail: bool,
 }
 
 impl DetectorDriver {
@@ -126,6 +127,7 @@ impl DetectorDriver {
                         ),
                         dataset: Dataset::new(view.provenance),
                         data: None,
+                        has_lost_tail: false,
                         view,
                     }));
                 }
@@ -192,12 +194,18 @@ impl Member {
 
     fn refresh(&mut self, now: Now, source: &dyn DataSource, effects: &mut Vec<Effect>) {
         let NodeView { myself, log, .. } = &self.view;
-        let before = self.data.take();
+        let (before, had_lost_tail) = (self.data.take(), self.has_lost_tail);
         source.observe(&self.view, &mut |observation| {
+            let (dataset, contents) = (&self.dataset, observation.contents);
+            self.has_lost_tail = dataset.has_lost_tail(*myself, &log.topology, contents);
             let (data, lineage) = self.dataset.observe(*myself, &log.topology, observation);
             effects.extend(lineage.map(Effect::Synced));
             self.data = Some(data);
         });
+        if self.has_lost_tail != had_lost_tail {
+            let event = Event::LostTail(self.has_lost_tail);
+            effects.extend(self.failover.handle(now, event));
+        }
         if self.data != before {
             let event = self.data.map_or(Event::Reloading, Event::DataChanged);
             effects.extend(self.failover.handle(now, event));

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::restart::Restart;
 use super::{
-    Claim, DataState, Detector, Effect, FailoverHistory, Grants, Health, LEASE_MS, LocalView, Stage,
+    Claim, DataState, Detector, Effect, FailoverHistory, Grants, Health, LEASE_MS, LocalView,
+    Position, Stage,
 };
 use crate::id::{NodeId, ShardId};
 use crate::switches::{Rule, test_disables};
@@ -112,6 +113,16 @@ impl PrimaryState {
     }
 }
 
+/// A primary's wait for the reports of its replicas, which may have data that it has lost.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct DataWait {
+    pub(super) shard: ShardId,
+    pub(super) since: u64,
+    /// Only replies to ping cycles after this one count.
+    pub(super) after_cycle: u64,
+    pub(super) own: Position,
+}
+
 /// This node's authority to serve, and the state from which it is derived.
 #[derive(Debug)]
 pub(super) struct Lease {
@@ -159,15 +170,10 @@ impl Lease {
             self.state = own_shard.map(|shard| PrimaryState::new(shard, local.seq().number, now));
         }
         let serves_alone = self.serves_alone(local, detector);
-        if let Some((shard, replica)) = self.restart.verify(serves_alone, local, detector)
-            && self.may_yield_to(replica, now, detector)
-        {
-            self.restart.yield_to(shard, replica, now, local);
+        if let Some((shard, replica)) = self.restart.verify(serves_alone, local, detector) {
+            self.yield_to(shard, replica, now, local, detector);
         }
-        if history.has_taken_over()
-            || self.awaits_data_of_empty_shard(local)
-            || self.has_best_partial_data(now, local, detector)
-        {
+        if history.has_taken_over() || self.awaits_data_of_empty_shard(local) {
             self.accept_own_data(local);
         }
         let is_accepted = self.is_data_accepted();
@@ -216,44 +222,36 @@ impl Lease {
             && !view.topology.may_have_keys(state.shard)
     }
 
-    /// Whether every member of the shard has incomplete data, and this primary has the most. If a replica has more, for example a
-    /// later snapshot, its promotion is proposed.
-    fn has_best_partial_data(
+    /// Returns the wait of a primary whose data is incomplete and has not been accepted.
+    pub(super) fn wait_for_data(&self, local: &LocalView) -> Option<DataWait> {
+        let state = self.state.as_ref().filter(|state| !state.is_accepted)?;
+        let data = local.data().filter(|data| !data.is_complete)?;
+        // Right after a start the node may not know all members.
+        local.is_current().then_some(DataWait {
+            shard: state.shard,
+            since: state.started_at,
+            after_cycle: state.cycle_before,
+            own: data.position,
+        })
+    }
+
+    /// Proposes the promotion of a replica that has more data, unless this primary serves.
+    pub(super) fn yield_to(
         &mut self,
+        shard: ShardId,
+        replica: NodeId,
         now: u64,
         local: &mut LocalView,
         detector: &Detector,
-    ) -> bool {
-        let (Some(state), Some(data)) = (&self.state, local.data()) else {
-            return false;
-        };
-        // Right after a start the node may not know all members.
-        if !local.is_current() || data.is_complete || state.is_accepted {
-            return false;
-        }
-        let (id, mut best) = (state.shard, None);
-        for node in local.replicas(id) {
-            let reported = detector.data_in_pong_after(node, state.cycle_before);
-            let Some(theirs) = reported.flatten().filter(|theirs| !theirs.is_complete) else {
-                return false;
-            };
-            if theirs.priority > 0 && local.shard(id).is_some_and(|shard| shard.may_promote(node)) {
-                best = best.max(Some((theirs.position, node)));
-            }
-        }
-        match best {
-            Some((position, node)) if position.offset > 0 && position > data.position => {
-                if self.may_yield_to(node, now, detector) {
-                    self.restart.yield_to(id, node, now, local);
-                }
-                false
-            }
-            _ => true,
+    ) {
+        if detector.is_responsive(replica, now) && !self.authority.is_valid(now) {
+            self.restart.yield_to(shard, replica, now, local);
         }
     }
 
-    fn may_yield_to(&self, replica: NodeId, now: u64, detector: &Detector) -> bool {
-        detector.is_responsive(replica, now) && !self.authority.is_valid(now)
+    /// Whether this primary has served since its promotion or its restart.
+    pub(super) fn has_served(&self) -> bool {
+        self.state.as_ref().is_some_and(|state| state.has_served)
     }
 
     /// Lets this primary serve the data that it has. Returns whether it was waiting for replicas with better data.
@@ -294,7 +292,7 @@ impl Lease {
         };
         let reason = match state.blocked_by {
             Some(Reason::Incomplete) => {
-                "the primary restarted without its data, and a replica may have it"
+                "the primary restarted without its latest writes, and a replica may have them"
             }
             Some(Reason::Unverified) => {
                 "the primary restarted and must compare its offset with a replica"
@@ -461,6 +459,9 @@ impl Lease {
             state.implicit_lease_until = now + LEASE_MS;
         }
         let authority = self.compute_authority(now, local, detector, grants);
+        if let Authority::Until(until) = authority {
+            self.assert_may_serve(until, now, local);
+        }
         if let Some(state) = &mut self.state {
             state.has_served |= authority.is_valid(now);
         }
@@ -468,5 +469,25 @@ impl Lease {
             self.authority = authority;
             local.emit(Effect::Authority(authority));
         }
+    }
+
+    fn assert_may_serve(&self, until: u64, now: u64, local: &LocalView) {
+        assert_eq!(
+            self.state.as_ref().map(|state| state.shard),
+            local.primary_shard(),
+            "only the primary that the log names holds a lease"
+        );
+        assert!(
+            until <= now + LEASE_MS
+                || local.is_in_every_quorum()
+                || test_disables(Rule::LeasesExpire),
+            "a primary that others can replace holds its lease for a bounded time"
+        );
+        assert!(
+            local.data().is_some_and(|data| data.is_complete)
+                || self.is_data_accepted()
+                || test_disables(Rule::PrimariesHaveCompleteData),
+            "a primary serves incomplete data only once no better copy is expected"
+        );
     }
 }

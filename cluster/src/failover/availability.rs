@@ -155,11 +155,14 @@ impl Failover {
                 && self.fresh_report(primary, now).is_some()
         };
         Some(match (self.detector.verdict(primary), shard.ack_mode) {
+            (Verdict::Failed, _) if self.is_wait_limited(shard) => {
+                "an absent member may have more data; a replica takes over by itself after cluster-return-timeout"
+            }
             (Verdict::Failed, AckMode::Durable) => {
                 "the primary has failed, and no reachable replica that may be promoted is in the in-sync set"
             }
             (Verdict::Failed, AckMode::Async) => {
-                "the primary has failed, and no reachable replica that may be promoted has synced with it recently enough; see cluster-replica-validity-factor"
+                "the primary has failed, and each reachable replica is stale, has not synced with it, or may not be promoted; see cluster-replica-validity-factor"
             }
             (Verdict::Suspected, _) if !self.reaches_quorum() => {
                 "neither the primary nor a quorum is reachable from this node"

@@ -12,11 +12,16 @@
 //! primary at a higher epoch, no proposal for the old one can succeed. A stale leader is harmless, because its proposal
 //! is not committed and promises expire.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::restart::has_synced;
-use super::{DataState, Failover, LocalView, Message, RETRY_MS, SeqNo, Stage, VOTER_LEASE_MS};
+use super::restart::is_recent;
+use super::standing::Gap;
+use super::{
+    DataState, Failover, LocalView, Message, Position, RETRY_MS, SeqNo, Stage, VOTER_LEASE_MS,
+};
 use crate::id::{NodeId, ShardId};
+use crate::planted::Bug;
 use crate::switches::{Rule, test_disables};
 use crate::topology::{AckMode, Shard};
 use crate::view::Verdict;
@@ -178,6 +183,16 @@ impl Failover {
             self.fences
                 .promises
                 .insert(primary, FenceEntry { until, ..requested });
+            assert!(
+                self.grants.expires_at(primary).is_none_or(|at| at <= now)
+                    || test_disables(Rule::FencesOutlastLeases),
+                "a voter confirms a fence only after its last grant has expired"
+            );
+            assert!(
+                self.fences
+                    .is_fenced(primary, fence.epoch, now + ATTEMPT_MS),
+                "a voter refuses the lease for as long as the leader relies on its confirmation"
+            );
             let fenced = Fenced {
                 fence,
                 silence_ms: now.saturating_sub(self.detector.reported_at(primary)),
@@ -233,10 +248,16 @@ impl Failover {
 
     /// Returns the dataset state that a node last reported.
     pub(super) fn reported_data(&self, node: NodeId) -> Option<DataState> {
-        match node == self.local.id() {
-            true => self.lease.advertised_data(&self.local),
-            false => self.detector.report(node).and_then(|report| report.data),
+        if node != self.local.id() {
+            return self.detector.report(node).and_then(|report| report.data);
         }
+        let mut data = self.lease.advertised_data(&self.local)?;
+        // Writes that a stopping replica received after its final snapshot began would be lost with its promotion.
+        if self.shutdown.is_requested() && self.local.primary_shard().is_none() && data.priority > 0
+        {
+            data.priority = DataState::UNVERIFIED;
+        }
+        Some(data)
     }
 }
 
@@ -322,7 +343,7 @@ impl Failover {
         if failover.proposed_at.is_some() || !is_fenced {
             return;
         }
-        let started_at = failover.started_at;
+        let (started_at, fence) = (failover.started_at, failover.fence);
         let reason = self.failover_reason(primary);
         if let Some(failover) = self.decisions.failovers.get_mut(&shard)
             && !std::mem::replace(&mut failover.is_logged, true)
@@ -343,19 +364,40 @@ impl Failover {
         if has_failed && !self.has_outlived_primary(candidate, last_seen_at) {
             return;
         }
-        let is_complete = self
-            .reported_data(candidate)
-            .is_some_and(|data| data.is_complete);
         assert!(
-            shard_state.may_promote(candidate)
-                && (is_complete || test_disables(Rule::PrimariesHaveCompleteData)),
-            "only a replica with a complete dataset of the shard is promoted"
+            (fence.primary, fence.epoch) == (primary, shard_state.epoch)
+                && now < started_at + ATTEMPT_MS,
+            "a promotion relies on a fence of this primary and epoch whose promises still hold"
         );
+        self.assert_may_succeed(shard_state, candidate, now);
         let epoch = shard_state.epoch;
         self.local.promote(shard, epoch, candidate, reason);
         if let Some(failover) = self.decisions.failovers.get_mut(&shard) {
             failover.proposed_at = Some(now);
         }
+    }
+
+    fn assert_may_succeed(&self, shard: &Shard, candidate: NodeId, now: u64) {
+        let primary = shard.primary;
+        let is_complete = self
+            .reported_data(candidate)
+            .is_some_and(|data| data.is_complete);
+        assert!(
+            match shard.ack_mode {
+                AckMode::Durable => shard.in_sync.contains(&candidate),
+                AckMode::Async =>
+                    !shard.is_stale(candidate)
+                        || self.standings.runs_earlier_release(primary)
+                        || Bug::IgnoredStaleness.is_planted(),
+            },
+            "only an in-sync replica is promoted, or in async mode one that is not stale"
+        );
+        assert!(
+            is_complete
+                || (shard.ack_mode == AckMode::Async && self.fresh_report(primary, now).is_none())
+                || test_disables(Rule::PrimariesHaveCompleteData),
+            "incomplete data replaces only an absent primary, and never in durable mode"
+        );
     }
 
     /// Returns whether the replica's reports show that it still ran after its primary, last seen at that time, had failed.
@@ -405,47 +447,24 @@ impl Failover {
     }
 
     /// Returns the replica to promote, or `None` if the shard must wait.
-    ///
-    /// Prefers the highest position; health, `replica-priority` and the node ID break ties.
     pub(super) fn candidate(&self, id: ShardId, primary: NodeId, now: u64) -> Option<NodeId> {
-        let last_seen_at = self.last_seen_at(id, primary);
         let shard = self.local.shard(id)?;
-        let validity = self.local.settings().replica_validity_ms();
-        let report = |node| (node, self.fresh_report(node, now));
-        let reports = || self.local.replicas(id).map(report);
-        // Accept even a stale replica if the primary is back without its data and every replica has reported.
-        let is_last_resort = self
-            .fresh_report(primary, now)
-            .is_some_and(|data| !data.is_complete)
-            && reports().all(|(_, data)| data.is_some());
-        let eligible = reports().filter_map(|(node, data)| {
-            let data = data?;
-            let linked_at = match node == self.local.id() {
-                true => self.linked_at,
-                false => self.detector.linked_at(node),
-            };
-            // How long the primary stayed alive after this replica's link went down.
-            let disconnected_ms = last_seen_at.saturating_sub(linked_at);
-            let is_recent = has_synced(shard, node, data)
-                && (disconnected_ms <= validity || shard.ack_mode == AckMode::Durable);
-            let is_complete = data.is_complete || test_disables(Rule::PrimariesHaveCompleteData);
-            let is_usable = is_complete && data.is_promotable() && shard.may_promote(node);
-            (is_usable && (is_recent || is_last_resort)).then_some((node, data))
+        let reports = self.local.replicas(id).filter_map(|node| {
+            let data = self.fresh_report(node, now)?;
+            self.is_eligible(shard, node, data, now)
+                .then_some((node, data))
         });
-        // With `ack-mode durable`, eligible replicas confirm every write, so they share one history. Their offsets are
-        // comparable whichever primary they last replicated from, and the epoch is ignored.
-        let rank = |data: &DataState| match shard.ack_mode {
-            AckMode::Durable => (0, data.position.offset),
-            AckMode::Async => (data.position.epoch, data.position.offset),
-        };
-        let (node, data) = eligible.min_by_key(|(node, data)| {
-            let is_impaired = self.status_of(*node, now).impairment.is_some();
-            (
-                std::cmp::Reverse(rank(data)),
-                is_impaired,
-                data.priority,
-                *node,
-            )
+        let eligible = Vec::from_iter(reports);
+        let &(node, data) = eligible.iter().min_by_key(|&&(node, data)| {
+            let is_impaired = self.status_of(node, now).impairment.is_some();
+            let Position { epoch, offset } = data.position;
+            let rank = match shard.ack_mode {
+                // Every in-sync replica has all acknowledged writes, so fitness costs nothing. They share one history,
+                // whichever primary they last replicated from.
+                AckMode::Durable => (data.is_fit() && !is_impaired, 0, offset),
+                AckMode::Async => (data.is_complete, epoch, offset),
+            };
+            (Reverse(rank), is_impaired, data.priority, node)
         })?;
         // A restarted primary that has more data resumes as soon as it has compared offsets.
         let primary_is_ahead = shard.ack_mode == AckMode::Async
@@ -453,7 +472,70 @@ impl Failover {
             && self.fresh_report(primary, now).is_some_and(|theirs| {
                 theirs.is_complete && theirs.position.offset > data.position.offset
             });
-        (!primary_is_ahead).then_some(node)
+        let must_wait = !test_disables(Rule::PrimariesHaveCompleteData)
+            && self.awaits_better_copy((id, shard), (node, data), &eligible, now);
+        (!primary_is_ahead && !must_wait).then_some(node)
+    }
+
+    pub(super) fn is_eligible(
+        &self,
+        shard: &Shard,
+        node: NodeId,
+        data: DataState,
+        now: u64,
+    ) -> bool {
+        if shard.ack_mode == AckMode::Async && self.standings.runs_earlier_release(shard.primary) {
+            return self.may_replace_earlier_release(shard, node, data, now);
+        }
+        let is_complete = data.is_complete || test_disables(Rule::PrimariesHaveCompleteData);
+        let has_data = match (is_complete, shard.ack_mode) {
+            (true, _) => is_recent(shard, node, data),
+            (false, AckMode::Async) => {
+                self.standing_of(node, now).gap == Some(Gap::LostTail) && !shard.is_stale(node)
+            }
+            (false, AckMode::Durable) => false,
+        };
+        has_data
+            && data.is_promotable()
+            && (shard.ack_mode == AckMode::Durable || !self.was_long_unlinked(node, shard.primary))
+    }
+
+    /// Such a primary never lifts the mark of a stale replica. If it is back without its data, it also leaves the choice of
+    /// a successor to the Raft leader, and then even a stale replica is better.
+    fn may_replace_earlier_release(
+        &self,
+        shard: &Shard,
+        node: NodeId,
+        data: DataState,
+        now: u64,
+    ) -> bool {
+        let is_recent =
+            data.position.epoch == shard.epoch && !self.was_long_unlinked(node, shard.primary);
+        let id = self.local.shard_of_primary(shard.primary).into_iter();
+        let mut replicas = id.flat_map(|id| self.local.replicas(id));
+        let is_last_resort = (self.fresh_report(shard.primary, now))
+            .is_some_and(|it| !it.is_complete)
+            && replicas.all(|it| self.fresh_report(it, now).is_some());
+        data.is_complete && data.is_promotable() && (is_recent || is_last_resort)
+    }
+
+    /// Returns whether this leader has seen the primary serve for longer than the validity limit since the replica's link
+    /// went down. This covers a primary that has not recorded it: one of an earlier release, or one that could not commit.
+    fn was_long_unlinked(&self, replica: NodeId, primary: NodeId) -> bool {
+        let linked_at = match replica == self.local.id() {
+            true => self.linked_at,
+            false => self.detector.linked_at(replica),
+        };
+        let Some(claimed_at) = self.detector.claimed_at(primary) else {
+            return false;
+        };
+        // If it served when this node last heard from it, assume that it did for as long as any voter heard from it.
+        let was_serving = self.detector.reported_at(primary) <= claimed_at + VOTER_LEASE_MS;
+        let served_at = match self.local.shard_of_primary(primary) {
+            Some(shard) if was_serving => self.last_seen_at(shard, primary),
+            _ => claimed_at,
+        };
+        served_at.saturating_sub(linked_at) > self.local.settings().replica_validity_ms()
     }
 
     /// The report of a node that is reachable and has loaded its files.

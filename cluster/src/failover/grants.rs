@@ -76,7 +76,12 @@ impl Grants {
             return false;
         }
         let until = now + VOTER_LEASE_MS;
-        self.grants.insert(shard, Grant { holder, until });
+        let before = self.grants.insert(shard, Grant { holder, until });
+        assert!(
+            before.is_none_or(|it| it.holder == holder || it.until <= now)
+                || test_disables(Rule::LeasesAreExclusive),
+            "a voter's grants of one shard to two nodes do not overlap"
+        );
         self.shards_of.entry(holder).or_default().insert(shard);
         true
     }
@@ -199,6 +204,18 @@ impl Failover {
             && !may_be_demoted
             && !self.detector.suspects_node(holder)
             && !self.fences.is_fenced(holder, epoch, now);
-        is_possible && self.grants.extend(claim.shard, holder, now)
+        let is_granted = is_possible && self.grants.extend(claim.shard, holder, now);
+        if is_granted {
+            assert!(
+                self.grants.expires_at(holder) > Some(now + LEASE_MS),
+                "a voter remembers a grant for longer than the primary relies on it"
+            );
+            assert_eq!(
+                self.local.shard(claim.shard).map(|shard| shard.primary),
+                Some(holder),
+                "a voter grants a lease only to the primary in its log"
+            );
+        }
+        is_granted
     }
 }

@@ -44,7 +44,7 @@ impl Failover {
         };
         Report {
             seq: self.local.seq(),
-            data: self.lease.advertised_data(&self.local),
+            data: self.reported_data(self.local.id()),
             suspects,
         }
     }
@@ -60,6 +60,7 @@ impl Failover {
             Message::Fenced(fenced) => self.on_fenced(from, fenced, now.ms),
             Message::Unfence(fence) => self.fences.on_unfence(from, fence),
             Message::Status(status) => self.monitor.record_status(from, status, now.ms),
+            Message::Standing(standing) => self.standings.record(from, standing, now.ms),
             Message::WriteQuorum(nodes) => self.planning.set_write_quorum(from, nodes),
             Message::Retain(revision) => {
                 if self.local.is_in_every_quorum() {
@@ -85,6 +86,9 @@ impl Failover {
         self.needs_failover_check |= self.decisions.has_active_failover();
         let seq = ping.report.seq;
         let is_latest = self.detector.record_ping(from, ping.report, now.ms);
+        if is_latest && ping.claim.is_some() {
+            self.standings.record_claim(from, seq.incarnation);
+        }
         let is_extended = is_latest && self.on_claim(from, seq, ping.claim, now.ms);
         let pong = Pong {
             ping_seq: seq,

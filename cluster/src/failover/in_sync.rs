@@ -143,12 +143,10 @@ impl InSyncTracker {
         self.wanted.unwrap_or(shard.ack_mode)
     }
 
-    /// Handles a settings change that `local` does not show yet.
-    pub(super) fn configure(&mut self, mode: AckMode, local: &LocalView) {
-        if mode != local.settings().ack_mode {
-            let is_primary = local.primary_shard().is_some();
-            self.wanted = (mode == AckMode::Durable || is_primary).then_some(mode);
-        }
+    /// Handles an operator's choice of `ack-mode`.
+    pub(super) fn request_mode(&mut self, mode: AckMode, local: &LocalView) {
+        let is_primary = local.primary_shard().is_some();
+        self.wanted = (mode == AckMode::Durable || is_primary).then_some(mode);
     }
 
     /// Makes the promise of [`Retention`] to the primary, if the shard needs it.

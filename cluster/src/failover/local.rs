@@ -210,7 +210,18 @@ impl LocalView {
 
     /// Returns whether this node is the Raft leader and a quorum can form without one of the voters.
     pub(super) fn runs_failovers(&self) -> bool {
-        self.is_leader() && self.log().is_some_and(|log| log.voter_sets.can_lose_one())
+        self.is_leader() && self.can_lose_voter()
+    }
+
+    pub(super) fn can_lose_voter(&self) -> bool {
+        self.log().is_some_and(|log| log.voter_sets.can_lose_one())
+    }
+
+    /// Whether the log records that the member saves no files.
+    pub(super) fn is_diskless(&self, node: NodeId) -> bool {
+        let shard = self.role(node).and_then(Role::shard);
+        let shard = shard.and_then(|id| self.shard(id));
+        shard.is_some_and(|shard| shard.copies.diskless.contains(&node))
     }
 
     pub(super) fn is_durable(&self) -> bool {

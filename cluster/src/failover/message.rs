@@ -4,7 +4,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{FailoverRecord, Fence, Fenced, Gossip, Impairment, StepDown, SwitchoverMessage};
+use super::{
+    FailoverRecord, Fence, Fenced, Gossip, Impairment, Standing, StepDown, SwitchoverMessage,
+};
 use crate::id::{NodeId, ShardId};
 use crate::version::Feature;
 
@@ -39,7 +41,8 @@ pub struct DataState {
 }
 
 impl DataState {
-    /// Reported instead of the priority while a restarted replica has not compared its offset with another member's.
+    /// Reported instead of the priority while a restarted replica has not compared its offset with another member's, and
+    /// while a replica shuts down.
     /// Earlier releases cannot decode an additional field, and treat this value as the least preferred priority.
     pub(super) const UNVERIFIED: u32 = u32::MAX;
 
@@ -148,6 +151,7 @@ pub enum Message {
     /// A learner requests the changes of a voter's table after this revision, or all of it.
     GossipRequest(Option<SeqNo>),
     Gossip(Gossip),
+    Standing(Standing),
 }
 
 impl Message {
@@ -165,6 +169,7 @@ impl Message {
             Message::WriteQuorum(_) => Feature::WriteQuorums,
             Message::Retain(_) => Feature::Retention,
             Message::GossipRequest(_) | Message::Gossip(_) => Feature::Gossip,
+            Message::Standing(_) => Feature::Standing,
         }
     }
 }

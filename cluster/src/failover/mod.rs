@@ -9,6 +9,9 @@
 //!                       ├─ authority.rs     primary: whether it may serve, and until when
 //!                       ├─ decision.rs      Raft leader: fences a failed primary, then proposes a promotion
 //!                       ├─ restart.rs       after a restart: whether another member has more data
+//!                       ├─ standing.rs      what a node reports about its restart or its stop
+//!                       ├─ waiting.rs       whether the shard waits for a member that may have more data
+//!                       ├─ staleness.rs     primary: which replicas are too far behind in async mode
 //!                       ├─ in_sync.rs       primary: which replicas its replies wait for
 //!                       ├─ readmission.rs   primary: how long a failing replica stays out of that set
 //!                       ├─ predecessor.rs   primary: was promoted without complete data
@@ -20,7 +23,8 @@
 //!                       ├─ slot_migration.rs  starts and times out atomic slot migrations
 //!                       ├─ step_down.rs     a primary that runs but cannot serve
 //!                       ├─ replacement.rs   Raft leader: replaces and removes dead members
-//!                       ├─ local.rs         the inputs that all of these read, and the outbox
+//!                       ├─ event.rs         the inputs and the effects
+//!                       ├─ local.rs         the state that all of these read, and the outbox
 //!                       ├─ availability.rs  status for probes and logs
 //!                       └─ progress.rs      logs and records failovers
 //! ```
@@ -42,6 +46,7 @@ mod authority;
 mod availability;
 mod decision;
 mod detector;
+mod event;
 mod grants;
 mod heartbeats;
 mod in_sync;
@@ -59,9 +64,12 @@ mod retention;
 mod settings;
 mod shutdown;
 mod slot_migration;
+mod staleness;
+mod standing;
 mod step_down;
 mod switchover;
 mod voter_sets;
+mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -78,25 +86,27 @@ use self::planning::Planning;
 use self::progress::FailoverHistory;
 use self::shutdown::Shutdown;
 use self::slot_migration::SlotMigrations;
+use self::staleness::Staleness;
+use self::standing::Standings;
 use self::step_down::Health;
 use self::switchover::{Requester, Switchovers, WritePause};
-use crate::dataset::Lineage;
-use crate::id::{NodeId, ShardId};
-use crate::refusal::Refusal;
+use crate::id::NodeId;
 use crate::switches::{Rule, test_disables};
-use crate::topology::{Change, Topology};
-use crate::view::{Peer, Verdict};
+use crate::topology::Topology;
+use crate::view::Peer;
 
 pub use authority::{Authority, Reason};
 pub use availability::Availability;
 pub use decision::{Fence, Fenced};
 pub use detector::Gossip;
+pub use event::{Effect, Event};
 pub use in_sync::ReplicationProgress;
 pub use message::{Claim, DataState, Message, Ping, Pong, Position, Report, SeqNo, Status};
 pub use progress::{Cause, FailoverRecord, Stage, Step, SwitchoverState};
 pub use replacement::ShardSize;
 pub use settings::{Settings, Timeout, TwoNodePolicy};
 pub use shutdown::ShutdownOutcome;
+pub use standing::Standing;
 pub use step_down::{HealthSample, Impairment, StepDown};
 pub use switchover::{SwitchoverMessage, TIMEOUT_MS as SWITCHOVER_TIMEOUT_MS};
 pub use voter_sets::VoterSets;
@@ -133,150 +143,6 @@ pub struct LogView {
     pub pending_demotions: BTreeSet<NodeId>,
 }
 
-/// An input of [`Failover`].
-#[derive(Debug, Clone)]
-pub enum Event {
-    /// A timer tick, expected every 25 ms.
-    Tick,
-    /// A tick of an idle node, whose next one may come [`PING_MS`] later.
-    LastTickOfCycle,
-    /// The topology, the voters, the leader or another part of the view has changed.
-    LogChanged(LogView),
-    /// A [`crate::frame::Body::Failover`] frame from the same cluster and generation has arrived. A generation is a
-    /// Raft history; forcing a failover without a quorum starts a new one.
-    Received {
-        from: NodeId,
-        message: Message,
-    },
-    /// A bus link to the node was established.
-    LinkUp {
-        node: NodeId,
-    },
-    /// The last bus link to the node has closed.
-    LinkLost {
-        node: NodeId,
-    },
-    /// The node's process has exited: a port that it holds for its lifetime is closed. No more messages from it will
-    /// arrive.
-    ProcessExited {
-        node: NodeId,
-    },
-    /// Another process has taken over the links to this node; what the previous one reported is void.
-    ProcessReplaced {
-        node: NodeId,
-    },
-    /// The state of the local dataset. Sent once the files are loaded, and on every change.
-    DataChanged(DataState),
-    /// The node has dropped its keys to load a file. It counts as loading until the next [`Event::DataChanged`].
-    Reloading,
-    /// A primary's replication progress. Sampled on every tick, after all earlier effects have been applied.
-    ReplicationProgress(ReplicationProgress),
-    /// The node's health indicators, sampled on every tick.
-    Observed(HealthSample),
-    Configure(Settings),
-    /// The `availability-zone` of a node, possibly of this one.
-    Zone(NodeId, String),
-    /// CLUSTER FAILOVER; results in [`Effect::Reply`].
-    RequestSwitchover {
-        client: u64,
-    },
-    /// Like [`Event::RequestSwitchover`], but results in [`Effect::Force`] if the primary is down or fails before it
-    /// hands over.
-    RequestSwitchoverOrForce {
-        client: u64,
-    },
-    /// CLUSTER FAILOVER FORCE or TAKEOVER; results in [`Effect::Force`] or [`Effect::Reply`].
-    Forced {
-        client: u64,
-        is_takeover: bool,
-    },
-    /// CLUSTER FAILOVER ABORT; results in [`Effect::Reply`].
-    Abort {
-        client: u64,
-    },
-    /// The node is shutting down and should hand over to a replica within the timeout; results in
-    /// [`Effect::ShutdownReady`].
-    PrepareShutdown {
-        timeout_ms: u64,
-    },
-    /// The shutdown was cancelled. There is no reply.
-    CancelShutdown,
-    /// [`Effect::PauseWrites`] has taken effect: no write is running, and the replication stream ends at `position`.
-    Paused {
-        attempt: SeqNo,
-        position: Position,
-    },
-}
-
-/// An output of [`Failover`]; effects are applied in order.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Effect {
-    Send {
-        to: NodeId,
-        message: Message,
-    },
-    /// The failure verdicts of these nodes have changed.
-    Verdicts(Vec<(NodeId, Verdict)>),
-    /// This node's authority to serve as primary has changed. Must take effect before later effects.
-    Authority(Authority),
-    /// Never acknowledge the writes that are pending now; their outcome is unknown.
-    AbandonPendingWrites,
-    /// From now on, acknowledge a write only when all of these replicas have it.
-    AwaitReplicas(BTreeSet<NodeId>),
-    /// These members of the in-sync set (the replicas that must confirm each write) lag and do not count toward
-    /// `min-insync`.
-    Lagging(BTreeSet<NodeId>),
-    /// Propose this change to the Raft log.
-    Propose(Change),
-    /// Propose the removal of this dead member.
-    Remove(NodeId),
-    /// Start no writes before the monotonic time `until_ms`, and send [`Event::Paused`] when the running ones have
-    /// finished.
-    PauseWrites {
-        attempt: SeqNo,
-        until_ms: u64,
-    },
-    /// Resume writes, if this node is still a primary.
-    ResumeWrites,
-    /// Log the progress of a failover.
-    Step(Step),
-    /// Record the latest known failover of a shard.
-    FailoverCompleted {
-        shard: ShardId,
-        last_failover: FailoverRecord,
-    },
-    /// The result of [`Event::PrepareShutdown`].
-    ShutdownReady(ShutdownOutcome),
-    /// Pass a forced failover on to the cluster's `Machine`.
-    Force {
-        client: u64,
-        is_takeover: bool,
-        /// Whether this node has a complete dataset of its shard.
-        is_in_sync: bool,
-    },
-    /// Follows [`Effect::Force`] if this primary's process has exited and its stream has been applied to the end.
-    PrimaryDrained(NodeId),
-    /// The other node of a durable pair promises to acknowledge no write alone if it is promoted at this revision of
-    /// the shard. The promise must be persisted.
-    Retained(NodeId, u64),
-    /// This primary's incomplete data is the best that exists, or an operator has chosen it: mark it as complete.
-    AcceptData,
-    /// The origin of the node's data has changed and must be persisted.
-    Synced(Lineage),
-    /// Follows [`Effect::Verdicts`] for a peer that has become, or stopped being, unreachable.
-    Reachability {
-        node: NodeId,
-        is_silent: bool,
-    },
-    /// A voter has passed on the `availability-zone` of these members.
-    Zones(Vec<(NodeId, String)>),
-    /// Reply to a client's CLUSTER FAILOVER.
-    Reply {
-        client: u64,
-        outcome: Result<(), Refusal>,
-    },
-}
-
 /// The failover state machine of one node.
 #[derive(Debug)]
 pub struct Failover {
@@ -299,6 +165,11 @@ pub struct Failover {
     history: FailoverHistory,
     /// When the replication link was last up; initially the start time.
     linked_at: u64,
+    started_at: u64,
+    /// When this node was last loading its files.
+    loading_at: u64,
+    standings: Standings,
+    staleness: Staleness,
     lease: Lease,
     in_sync: InSyncTracker,
     health: Health,
@@ -326,6 +197,10 @@ impl Failover {
             shutdown: Shutdown::default(),
             history: FailoverHistory::default(),
             linked_at: now.ms,
+            started_at: now.ms,
+            loading_at: now.ms,
+            standings: Standings::default(),
+            staleness: Staleness::default(),
             lease: Lease::new(incarnation),
             in_sync: InSyncTracker::new(settings.ack_mode),
             health: Health::default(),
@@ -385,18 +260,20 @@ impl Failover {
             Event::ProcessReplaced { node } => self.detector.forget_reports(node),
             Event::DataChanged(data) => self.on_data_changed(Some(data), now),
             Event::Reloading => self.on_data_changed(None, now),
-            Event::ReplicationProgress(progress) => {
-                if self.lease.can_claim() {
-                    let (local, monitor) = (&mut self.local, &self.monitor);
-                    self.in_sync
-                        .on_progress(&progress, now.ms, local, &self.detector, monitor);
-                }
-            }
+            Event::Version { node, version } => self.standings.record_version(node, version),
+            Event::LostTail(has_lost_tail) => self.standings.set_lost_tail(has_lost_tail),
+            Event::ReplicationProgress(progress) => self.on_progress(&progress, now.ms),
             Event::Observed(sample) => self.observe(sample, now.ms),
             Event::Configure(settings) => {
-                self.in_sync.configure(settings.ack_mode, &self.local);
+                if settings.ack_mode != self.local.settings().ack_mode {
+                    self.in_sync.request_mode(settings.ack_mode, &self.local);
+                }
                 self.local.set_settings(settings);
                 self.detector.update_peers(now, &mut self.local);
+            }
+            Event::AckModeSet => {
+                let mode = self.local.settings().ack_mode;
+                self.in_sync.request_mode(mode, &self.local);
             }
             Event::RequestSwitchover { client } => {
                 self.request_switchover(Requester::Client(client), now.ms)
@@ -409,9 +286,8 @@ impl Failover {
                 is_takeover,
             } => self.force(client, is_takeover, now.ms),
             Event::Abort { client } => self.abort(client, now.ms),
-            Event::PrepareShutdown { timeout_ms } => {
-                self.shutdown.prepare(timeout_ms, now.ms, &mut self.local)
-            }
+            Event::PrepareShutdown { timeout_ms } => self.prepare_shutdown(timeout_ms, now),
+            Event::AnnounceStop { offset } => self.announce_stop(offset, now),
             Event::Zone(node, zone) => self.planning.set_zone(node, zone),
             Event::CancelShutdown => self
                 .shutdown
@@ -422,6 +298,15 @@ impl Failover {
         }
         self.reconcile(now, checks_all_shards);
         self.local.take_effects()
+    }
+
+    fn on_progress(&mut self, progress: &ReplicationProgress, now: u64) {
+        if self.lease.can_claim() {
+            let (local, detector) = (&mut self.local, &self.detector);
+            self.in_sync
+                .on_progress(progress, now, local, detector, &self.monitor);
+            self.staleness.on_progress(progress, now, local, detector);
+        }
     }
 
     fn next_ping_at(&self, now: u64) -> u64 {
@@ -435,7 +320,11 @@ impl Failover {
         if self.local.is_linked() {
             self.linked_at = now.ms;
         }
+        if self.local.data().is_none() {
+            self.loading_at = now.ms;
+        }
         self.detector.check_timeouts(now.ms, self.local.settings());
+        self.tick_standing(now.ms);
         self.needs_failover_check = true;
         self.replace_dead_members(now.ms);
         self.monitor_availability(now.ms);
@@ -487,15 +376,14 @@ impl Failover {
             self.retry_pending_claims(now.ms);
         }
         self.in_sync.update(now.ms, &mut self.local);
-        let claim_changed = self.lease.update_role(
-            now.ms,
-            &mut self.local,
-            &self.detector,
-            &self.health,
-            &self.history,
-        );
-        self.lease
-            .update(now.ms, &mut self.local, &self.detector, &self.grants);
+        self.staleness.update_role(&self.local);
+        let mut claim_changed = self.update_lease(now.ms);
+        if self.settle_incomplete_data(now.ms) {
+            claim_changed |= self.update_lease(now.ms);
+        }
+        if self.local.is_linked() || self.lease.is_valid(now.ms) {
+            self.standings.record_activity();
+        }
         if self.lease.lacks_data_to_start() {
             self.in_sync.reinstate_predecessor(now.ms, &mut self.local);
         }
@@ -527,14 +415,27 @@ impl Failover {
         self.pause.check(now.ms, &mut self.local);
         self.history
             .report_drained_primary(&mut self.local, &self.detector);
-        self.shutdown
-            .check(now.ms, &mut self.local, &self.detector, &self.pause);
+        self.check_shutdown(now.ms);
+    }
+
+    /// Returns whether the lease claim has changed.
+    fn update_lease(&mut self, now: u64) -> bool {
+        let (local, detector) = (&mut self.local, &self.detector);
+        let claim_changed =
+            self.lease
+                .update_role(now, local, detector, &self.health, &self.history);
+        self.lease.update(now, local, detector, &self.grants);
+        claim_changed
     }
 
     fn send_heartbeat(&mut self, to: NodeId, message: Message) {
         let status = self.status_of(self.local.id(), self.ticked_at);
         if status != Status::default() {
             self.local.send(to, Message::Status(status));
+        }
+        let standing = self.standing_of(self.local.id(), self.ticked_at);
+        if standing != Standing::default() {
+            self.local.send(to, Message::Standing(standing));
         }
         self.local.send(to, message);
     }

@@ -9,6 +9,7 @@
 
 use super::{DataState, Detector, LocalView};
 use crate::id::{NodeId, ShardId};
+use crate::planted::Bug;
 use crate::switches::{Rule, test_disables};
 use crate::topology::{AckMode, Shard};
 
@@ -95,14 +96,17 @@ enum Comparison {
     Behind(NodeId, DataState),
 }
 
-/// Returns whether a replica that reports `data` has synced with the shard's current primary.
+/// Returns whether a replica that reports complete `data` has the writes that the shard's mode requires of a successor.
 ///
-/// In durable mode the in-sync set decides. In async mode the replica must have completed a sync with that primary.
-pub(super) fn has_synced(shard: &Shard, replica: NodeId, data: DataState) -> bool {
+/// In durable mode the in-sync set decides. In async mode the replica must have completed a sync with the current
+/// primary, and must not be stale.
+pub(super) fn is_recent(shard: &Shard, replica: NodeId, data: DataState) -> bool {
     match shard.ack_mode {
         AckMode::Durable => shard.in_sync.contains(&replica),
         AckMode::Async => {
-            data.position.epoch == shard.epoch || test_disables(Rule::SyncsMatchPrimary)
+            let has_synced =
+                data.position.epoch == shard.epoch || test_disables(Rule::SyncsMatchPrimary);
+            has_synced && (!shard.is_stale(replica) || Bug::IgnoredStaleness.is_planted())
         }
     }
 }
@@ -134,7 +138,7 @@ fn compare(
                 // A successor that has not served yet is still in the epoch of its predecessor.
                 let is_predecessor =
                     local.is_in_every_quorum() && theirs.position.epoch == data.position.epoch;
-                let is_synced = is_durable || is_predecessor || has_synced(shard, node, theirs);
+                let is_synced = is_durable || is_predecessor || is_recent(shard, node, theirs);
                 if may_serve && is_synced && theirs.position.offset > best_offset {
                     best = Some((node, theirs));
                 }

@@ -33,9 +33,11 @@ pub struct Settings {
     /// `cluster-dead-member-timeout`: how long a member must be down before it is removed, provided that its shard has
     /// enough nodes without it.
     pub dead_member_timeout_ms: Option<u64>,
-    /// `cluster-replica-validity-factor`: for how many node timeouts a replica may have been disconnected from a live
-    /// primary and still be promoted. `None` is no limit. The Raft leader's setting applies.
+    /// `cluster-replica-validity-factor`: by how many node timeouts a replica may be behind its primary and still be
+    /// promoted. `None` is no limit. The settings of the primary and of the Raft leader both apply.
     pub replica_validity_factor: Option<u64>,
+    /// `cluster-return-timeout`: how long a shard waits for a member that may have more data. `None` is no limit.
+    pub return_timeout_ms: Option<u64>,
     /// `cluster-manual-failover-timeout`: how long a replica tries to catch up for a client's CLUSTER FAILOVER.
     pub manual_failover_timeout_ms: u64,
     pub shard_size: ShardSize,
@@ -54,7 +56,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// How long a replica may have been disconnected from a live primary and still be promoted.
+    /// The validity limit: how far a replica may be behind its primary and still be promoted.
     pub(super) fn replica_validity_ms(&self) -> u64 {
         let factor = self.replica_validity_factor;
         factor.map_or(u64::MAX, |it| it.saturating_mul(self.node_timeout_ms))
@@ -78,6 +80,7 @@ impl Default for Settings {
             stall_timeout_ms: Some(7000),
             dead_member_timeout_ms: Some(300_000),
             replica_validity_factor: Some(10),
+            return_timeout_ms: Some(60_000),
             manual_failover_timeout_ms: SWITCHOVER_TIMEOUT_MS,
             shard_size: ShardSize::Undeclared,
             two_node_policy: TwoNodePolicy::PrimarySurvives,

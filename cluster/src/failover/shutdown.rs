@@ -8,10 +8,18 @@
 //!   a replica has the data but is not in the in-sync set yet: wait for it
 //!   demoted and replicating from the new primary ──▶ ShutdownReady
 //! ```
+//!
+//! A primary that keeps its role tells its peers, just before it exits, that its files hold all of its writes. The shard
+//! then waits for it; see `waiting.rs`.
 
 use std::collections::BTreeSet;
 
-use super::{Detector, Effect, LocalView, Message, RETRY_MS, SeqNo, SwitchoverMessage, WritePause};
+use super::detector::PingKind;
+use super::standing::Stop;
+use super::{
+    Detector, Effect, Failover, LocalView, Message, Now, RETRY_MS, SeqNo, SwitchoverMessage,
+    WritePause,
+};
 use crate::id::{NodeId, ShardId};
 
 /// How long a replica has to respond to an offer.
@@ -19,6 +27,10 @@ const OFFER_MS: u64 = 2000;
 /// How long a primary without a candidate waits for newer heartbeats. A replica reports itself ready to its probe before
 /// its next heartbeat does so to the primary.
 const HEARTBEAT_WAIT_MS: u64 = 1000;
+/// How long a primary waits for the defect of a replica to end. Those that follow a sync or a restart are brief.
+const DEFECT_WAIT_MS: u64 = 3000;
+/// How long a stopping primary waits for its peers to receive that news.
+const ANNOUNCE_MS: u64 = 500;
 /// How long the demoted node waits for its replication link to the new primary.
 const RECONNECT_MS: u64 = 2000;
 
@@ -38,7 +50,7 @@ struct ShutdownSwitchover {
     demoted_at: Option<u64>,
 }
 
-/// The result of a switchover before shutdown.
+/// The result of a step before shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ShutdownOutcome {
     /// The node owns no slots, so no switchover is needed.
@@ -47,6 +59,15 @@ pub enum ShutdownOutcome {
     Replaced(NodeId),
     /// No replica was promoted, for the given reason.
     Failed(&'static str),
+    /// The peers know of the stop, if they need to.
+    Announced,
+}
+
+/// The announcement of a stop, until the peers have replied to a ping after `cycle`.
+#[derive(Debug, Clone, Copy)]
+struct Announcement {
+    cycle: u64,
+    deadline: u64,
 }
 
 /// The switchover in progress, if any.
@@ -55,10 +76,78 @@ pub(super) struct Shutdown {
     switchover: Option<ShutdownSwitchover>,
     /// Number of switchovers started; identifies offers.
     count: u64,
+    is_requested: bool,
+    stop: Option<Stop>,
+    announcement: Option<Announcement>,
+}
+
+impl Failover {
+    pub(super) fn prepare_shutdown(&mut self, timeout_ms: u64, now: Now) {
+        self.shutdown.prepare(timeout_ms, now.ms, &mut self.local);
+        // The primary should learn at once that this replica is no successor any more.
+        self.ping(PingKind::Urgent, now);
+    }
+
+    pub(super) fn announce_stop(&mut self, offset: u64, now: Now) {
+        let shard = self.local.shard_with_data(self.local.id());
+        let has_replica = shard.is_some_and(|id| self.local.replicas(id).next().is_some());
+        if !has_replica || !self.local.can_lose_voter() {
+            let outcome = ShutdownOutcome::Announced;
+            return self.local.emit(Effect::ShutdownReady(outcome));
+        }
+        let seq = self.local.seq();
+        self.shutdown.stop = Some(Stop {
+            incarnation: seq.incarnation,
+            offset,
+        });
+        self.shutdown.announcement = Some(Announcement {
+            cycle: seq.number,
+            deadline: now.ms + ANNOUNCE_MS,
+        });
+        self.ping(PingKind::Urgent, now);
+    }
+
+    pub(super) fn check_shutdown(&mut self, now: u64) {
+        if let Some(shard) = self.shutdown.switchover.as_ref().map(|it| it.shard) {
+            // Without files, even a harmful successor keeps more than a stop would.
+            let is_harmful =
+                |node: &NodeId| self.standing_of(*node, now).is_harmful && !self.health.is_diskless;
+            let harmful = BTreeSet::from_iter(self.local.replicas(shard).filter(is_harmful));
+            let (local, detector) = (&mut self.local, &self.detector);
+            self.shutdown
+                .check(now, &harmful, local, detector, &self.pause);
+        }
+        if (self.shutdown.announcement).is_some_and(|it| self.is_announced(it, now)) {
+            self.shutdown.announcement = None;
+            let outcome = ShutdownOutcome::Announced;
+            self.local.emit(Effect::ShutdownReady(outcome));
+        }
+    }
+
+    fn is_announced(&self, announcement: Announcement, now: u64) -> bool {
+        let shard = self.local.primary_shard().into_iter();
+        let replicas = shard.flat_map(|id| self.local.replicas(id));
+        let mut peers = self.local.voters().chain(replicas);
+        let is_informed = |node| {
+            let reply = self.detector.data_in_pong_after(node, announcement.cycle);
+            reply.is_some() || !self.detector.has_link(node)
+        };
+        now >= announcement.deadline || peers.all(is_informed)
+    }
 }
 
 impl Shutdown {
-    pub(super) fn prepare(&mut self, timeout_ms: u64, now: u64, local: &mut LocalView) {
+    /// Whether the node is shutting down.
+    pub(super) fn is_requested(&self) -> bool {
+        self.is_requested
+    }
+
+    pub(super) fn stop(&self) -> Option<Stop> {
+        self.stop
+    }
+
+    fn prepare(&mut self, timeout_ms: u64, now: u64, local: &mut LocalView) {
+        self.is_requested = true;
         let Some(shard) = local.shard_with_data(local.id()) else {
             return local.emit(Effect::ShutdownReady(ShutdownOutcome::NotNeeded));
         };
@@ -77,6 +166,7 @@ impl Shutdown {
 
     /// Cancels the switchover. A committed promotion is not undone.
     pub(super) fn cancel(&mut self, now: u64, local: &mut LocalView, pause: &mut WritePause) {
+        self.is_requested = false;
         if self.switchover.take().is_some() {
             pause.abort(None, now, local);
         }
@@ -86,9 +176,10 @@ impl Shutdown {
         self.switchover.as_ref().map(|switchover| switchover.offer) == Some(offer)
     }
 
-    pub(super) fn check(
+    fn check(
         &mut self,
         now: u64,
+        harmful: &BTreeSet<NodeId>,
         local: &mut LocalView,
         detector: &Detector,
         pause: &WritePause,
@@ -104,7 +195,7 @@ impl Shutdown {
         } else if pause.is_active() {
             None
         } else {
-            let failure = switchover.offer(now, local, detector);
+            let failure = switchover.offer(now, harmful, local, detector);
             failure.map(ShutdownOutcome::Failed)
         };
         if let Some(outcome) = outcome {
@@ -129,6 +220,7 @@ impl ShutdownSwitchover {
     fn offer(
         &mut self,
         now: u64,
+        harmful: &BTreeSet<NodeId>,
         local: &mut LocalView,
         detector: &Detector,
     ) -> Option<&'static str> {
@@ -137,12 +229,19 @@ impl ShutdownSwitchover {
         }
         let shard = local.shard(self.shard)?;
         if self.offered.is_empty() || now >= self.offered_at + OFFER_MS {
-            let candidates = self.candidates(now, local, detector);
+            let mut candidates = self.candidates(now, local, detector);
+            let has_harmful = candidates.iter().any(|node| harmful.contains(node));
+            candidates.retain(|node| !harmful.contains(node));
             let Some(&successor) = candidates.iter().find(|&&node| shard.may_promote(node)) else {
                 // Any candidate only needs to be added to the in-sync set, as after its restart.
-                let is_waiting =
-                    !candidates.is_empty() || self.awaits_heartbeat(now, local, detector);
-                return (!is_waiting).then(|| self.no_successor_reason(local));
+                let is_waiting = !candidates.is_empty()
+                    || self.awaits_heartbeat(now, local, detector)
+                    || (has_harmful && now < self.started_at + DEFECT_WAIT_MS);
+                let reason = match has_harmful {
+                    true => "the replicas are unfit; see `almandine status`",
+                    false => self.no_successor_reason(local),
+                };
+                return (!is_waiting).then_some(reason);
             };
             self.offered.push(successor);
             (self.offered_at, self.sent_at) = (now, 0);
@@ -172,7 +271,7 @@ impl ShutdownSwitchover {
     fn candidates(&self, now: u64, local: &LocalView, detector: &Detector) -> Vec<NodeId> {
         let ranks = BTreeSet::from_iter(local.replicas(self.shard).filter_map(|node| {
             let data = detector.report(node)?.data?;
-            let is_eligible = data.is_complete && data.is_linked && data.priority > 0;
+            let is_eligible = data.is_complete && data.is_linked && data.is_promotable();
             let is_new = !self.offered.contains(&node);
             let rank = (data.priority, std::cmp::Reverse(data.position), node);
             (is_new && is_eligible && detector.is_responsive(node, now)).then_some(rank)

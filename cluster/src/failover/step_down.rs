@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::restart::has_synced;
+use super::restart::is_recent;
 use super::{DataState, Failover, Message, RETRY_MS, Stage};
 use crate::id::NodeId;
 use crate::switches::{Rule, test_disables};
@@ -50,7 +50,7 @@ impl Impairment {
 }
 
 /// The health of the node's command threads, disk and replication, sampled on every tick.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HealthSample {
     /// An impairment that the node can detect locally.
     pub impairment: Option<Impairment>,
@@ -62,6 +62,12 @@ pub struct HealthSample {
     pub holds_keys: bool,
     /// Whether the node persists only by snapshots and has yet to save keys that it received from another node.
     pub lacks_snapshot: bool,
+    /// Whether the node has neither an AOF nor save points.
+    pub is_diskless: bool,
+    /// Whether the node's previous process stopped cleanly, with all of its data in its files.
+    pub follows_clean_stop: bool,
+    /// Whether the node is a replica with a defect that would lose data or fail requests after its promotion.
+    pub is_harmful: bool,
 }
 
 /// An impaired primary asks a replica to take over.
@@ -79,6 +85,9 @@ pub(super) struct Health {
     pub(super) impairment: Option<Impairment>,
     pub(super) holds_keys: bool,
     pub(super) lacks_snapshot: bool,
+    pub(super) is_diskless: bool,
+    pub(super) follows_clean_stop: bool,
+    pub(super) is_harmful: bool,
     impaired_ms: u64,
     observed_at: u64,
     /// The write counter at the last contact with a replica.
@@ -121,6 +130,9 @@ impl Failover {
     pub(super) fn observe(&mut self, sample: HealthSample, now: u64) {
         self.health.holds_keys = sample.holds_keys;
         self.health.lacks_snapshot = sample.lacks_snapshot;
+        self.health.is_diskless = sample.is_diskless;
+        self.health.follows_clean_stop = sample.follows_clean_stop;
+        self.health.is_harmful = sample.is_harmful;
         if self.local.primary_shard().is_none() {
             (self.health.attempt, self.health.writes_at_contact) = (None, None);
         } else if sample.has_replica_contact {
@@ -184,9 +196,9 @@ impl Failover {
         let shard = self.local.shard(id)?;
         let eligible = self.local.replicas(id).filter_map(|node| {
             let data = self.fresh_report(node, now)?;
-            let is_recent = shard.ack_mode == AckMode::Durable
+            let was_linked = shard.ack_mode == AckMode::Durable
                 || now <= self.detector.linked_at(node) + self.health.impaired_ms + STALE_MS;
-            let is_eligible = may_succeed(shard, node, data) && is_recent;
+            let is_eligible = may_succeed(shard, node, data) && was_linked;
             (is_eligible && self.status_of(node, now).impairment.is_none()).then_some((
                 std::cmp::Reverse(data.position.offset),
                 data.priority,
@@ -200,7 +212,7 @@ impl Failover {
         let Some((id, primary)) = self.local.shard_and_primary() else {
             return;
         };
-        let data = self.lease.advertised_data(&self.local);
+        let data = self.reported_data(self.local.id());
         let is_eligible = self.local.shard(id).zip(data).is_some_and(|(shard, data)| {
             primary == from
                 && shard.epoch == request.epoch
@@ -221,5 +233,5 @@ impl Failover {
 }
 
 fn may_succeed(shard: &Shard, replica: NodeId, data: DataState) -> bool {
-    data.is_complete && data.is_promotable() && has_synced(shard, replica, data)
+    data.is_complete && data.is_promotable() && is_recent(shard, replica, data)
 }

@@ -303,6 +303,11 @@ impl Failover {
 
     /// Handles the primary's offer. No refusal is sent: the primary times out and tries the next replica.
     fn on_offer(&mut self, from: NodeId, offer: SeqNo, epoch: u64, now: u64) {
+        // The offer may have crossed the heartbeat that reports the defect. Only the log says whether the primary has files.
+        let is_better_kept = self.local.can_lose_voter() && !self.local.is_diskless(from);
+        if self.health.is_harmful && is_better_kept {
+            return;
+        }
         if let Ok(request) = self.new_request(Requester::Primary { offer }, now)
             && (request.primary, request.epoch) == (from, epoch)
         {
@@ -348,6 +353,9 @@ impl Failover {
     fn new_request(&mut self, requester: Requester, now: u64) -> Result<Request, Refusal> {
         if self.switchovers.request.is_some() {
             return Err(Refusal::FailoverInProgress);
+        }
+        if self.shutdown.is_requested() {
+            return Err(Refusal::ShuttingDown);
         }
         let Some(Role::Replica(shard)) = self.local.role(self.local.id()) else {
             return Err(Refusal::NotReplica);
@@ -477,6 +485,9 @@ impl Failover {
             Some(own_shard) if own_shard.primary == self.local.id() => return Some(Ok(())),
             Some(own_shard) if own_shard.primary == request.primary => {}
             _ => return Some(Err(Refusal::PrimaryChanged)),
+        }
+        if self.shutdown.is_requested() && !request.is_proposed {
+            return Some(Err(Refusal::ShuttingDown));
         }
         let is_down = self.detector.verdict(request.primary) != Verdict::Reachable;
         if is_down

@@ -101,6 +101,26 @@ impl Capabilities {
         }
     }
 
+    /// Returns the limit at which this node evicts nothing when it replaces `primary`, or `None` if its own is right.
+    pub fn limit_to_inherit(&self, primary: Option<&Capabilities>) -> Option<u64> {
+        let (needed, limit) = self.memory;
+        let tolerated = match primary {
+            // A full cache evicts anyway.
+            Some(primary) if primary.is_full() => return None,
+            Some(primary) if primary.maxmemory() > limit => 0,
+            // The cache may have filled since its last report.
+            _ => limit / 10 + MEMORY_NOISE,
+        };
+        // The headroom is for the clients that the node is about to get.
+        let inherited = needed.saturating_add(needed / 16 + MEMORY_NOISE);
+        (self.excess_memory() > tolerated && !self.can_spill()).then_some(inherited)
+    }
+
+    /// Whether the node is already evicting keys or refusing writes.
+    fn is_full(&self) -> bool {
+        self.memory.0 >= self.maxmemory() / 100 * AT_LIMIT
+    }
+
     fn maxmemory(&self) -> u64 {
         match self.memory {
             (_, 0) => u64::MAX,
@@ -215,8 +235,7 @@ impl Pair<'_> {
             .saturating_add(primary.tier_capacity() / 8 * 7);
         let is_smaller = limit.saturating_add(candidate.tier_capacity()) < needed;
         let is_exhausted = candidate.tier.is_none_or(|it| it.is_exhausted);
-        let is_primary_full = primary.memory.0 >= primary.maxmemory() / 100 * AT_LIMIT;
-        let tolerated = match is_primary_full {
+        let tolerated = match primary.is_full() {
             true => (primary.excess_memory()).saturating_add(limit / 10 + MEMORY_NOISE),
             false => MEMORY_NOISE.saturating_sub(primary.maxmemory() - primary.memory.0),
         };

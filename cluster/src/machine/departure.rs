@@ -18,9 +18,19 @@ pub(super) struct Departure {
     pending_reset: Option<PendingReset>,
     /// Whether the node was a replica when it was last a member.
     was_replica: bool,
+    /// Remaining ticks of [`JOIN_DELAY_TICKS`].
+    join_delay: u32,
 }
 
 impl Departure {
+    pub(super) fn may_join(&self) -> bool {
+        self.join_delay == 0
+    }
+
+    pub(super) fn tick_join_delay(&mut self) {
+        self.join_delay = self.join_delay.saturating_sub(1);
+    }
+
     pub(super) fn cancel_step_down(&mut self) {
         self.step_down_ticks = None;
     }
@@ -85,6 +95,9 @@ const MEMBERSHIP_QUERY_TICKS: u32 = 40;
 const VOTER_QUERIES: u32 = 16;
 /// How long a removed Raft leader remains leader (1 s).
 const STEP_DOWN_TICKS: u32 = 40;
+/// How long a running node that has been removed joins no cluster (2 s). `almandine remove` shuts it down in that time.
+/// If it joined again first, it would leave a quorum that needs its vote.
+const JOIN_DELAY_TICKS: u32 = 80;
 /// How long an admitted node waits for Raft messages before it reverts to a single-node cluster (10 s).
 const FIRST_SNAPSHOT_TIMEOUT_TICKS: u32 = 400;
 
@@ -128,7 +141,12 @@ impl Machine {
     pub(super) fn leave(&mut self) {
         match self.departure.pending_reset.take() {
             Some(reset) => self.become_single_node(reset.is_hard, Some(reset.client)),
-            None => self.become_single_node(false, None),
+            None => {
+                if self.is_current() {
+                    self.departure.join_delay = JOIN_DELAY_TICKS;
+                }
+                self.become_single_node(false, None)
+            }
         }
     }
 

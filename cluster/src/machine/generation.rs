@@ -10,35 +10,70 @@
 //!
 //! Raft messages and proposals from another generation are never processed. The leader of a new generation contacts the
 //! members that have not joined it; otherwise two nodes that were both forced would never find each other.
+//!
+//! The higher generation wins even if the lower one has removed its members meanwhile, or two primaries would stay.
+
+use std::net::IpAddr;
 
 use super::join::JoinAttempt;
+use super::meet::sponsor;
 use super::{Effect, Machine};
-use crate::frame::Body;
+use crate::frame::{Body, Frame};
 use crate::id::{ClusterId, NodeId};
-use crate::record::Generation;
+use crate::record::{Generation, Joining};
 
 impl Machine {
     /// Compares the generation of a frame from this cluster with the local one, and makes the lower side rejoin.
-    pub(super) fn compare_generations(
-        &mut self,
-        from: NodeId,
-        generation: Generation,
-        body: &Body,
-    ) {
+    pub(super) fn compare_generations(&mut self, frame: &Frame, source_ip: Option<IpAddr>) {
+        let (from, generation) = (frame.from, frame.generation);
         let own = self.identity().generation;
         if generation > self.identity().newer_generation.unwrap_or(own) {
-            self.abandon_generation(from, generation);
-        } else if generation < own && !matches!(body, Body::Hello(_) | Body::Join { .. }) {
+            // This node may have removed all members of that generation, and with them their addresses.
+            let stranger = match &frame.body {
+                Body::Hello(hello) => Some(sponsor(from, &hello.address, source_ip)),
+                _ => None,
+            };
+            match self.local.rejoin_sponsor(from, generation).or(stranger) {
+                Some(joining) => self.abandon_log(generation, joining),
+                None => self.local.send(from, self.hello_body(source_ip, false)),
+            }
+        } else if generation < own && !matches!(frame.body, Body::Hello(_) | Body::Join { .. }) {
             self.local.send(from, Body::Rejoin);
         }
     }
 
-    /// Abandons the local log, whatever it contains, and starts joining the higher generation.
-    fn abandon_generation(&mut self, from: NodeId, generation: Generation) {
-        let Some(joining) = self.local.rejoin_sponsor(from, generation) else {
-            self.dropped_frames += 1;
-            return;
-        };
+    /// Joins the same generation again under a new Raft ID. The leader counts on entries that this node has acknowledged
+    /// and no longer has, as after the restore of an older disk, so the old ID must not vote again.
+    pub(super) fn rejoin_with_lost_log(&mut self, leader: NodeId) {
+        let generation = self.identity().generation;
+        match self.local.rejoin_sponsor(leader, generation) {
+            Some(joining) => self.abandon_log(generation, joining),
+            None => self.dropped_frames += 1,
+        }
+    }
+
+    /// Whether this node is rejoining because its log has lost entries.
+    pub fn has_lost_log(&self) -> bool {
+        self.identity().newer_generation == Some(self.identity().generation)
+    }
+
+    /// A restored disk has also set back the numbers by which the cluster discards this node's duplicate requests.
+    pub(super) fn overtake_lost_counters(&mut self) {
+        let last = self.local.raft().state().last_request(self.local.id());
+        if let Some(last) = last.filter(|last| *last > self.proposals.last_seq(&self.local)) {
+            self.local.set_incarnation(last.incarnation + 1);
+            self.read_index.reset();
+            self.store.persist_identity(&mut self.local);
+        } else if self.has_lost_log()
+            && self.join_attempt.is_stalled()
+            && let Some(joining) = self.identity().joining.clone()
+        {
+            self.persist_joining(joining);
+        }
+    }
+
+    /// Abandons the local log, whatever it contains, and starts joining `generation`.
+    fn abandon_log(&mut self, generation: Generation, joining: Joining) {
         self.local.supersede(generation, joining);
         self.join_attempt = JoinAttempt::default();
         self.departure.cancel_step_down();

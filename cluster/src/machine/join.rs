@@ -81,6 +81,10 @@ impl JoinAttempt {
             && self.age >= SPONSOR_TIMEOUT_TICKS
     }
 
+    pub(super) fn is_stalled(&self) -> bool {
+        self.age >= STALLED_JOIN_TICKS
+    }
+
     /// Whether this node has asked to join one cluster for so long that it may try another.
     fn has_expired(&self, local: &LocalNode) -> bool {
         local.is_joining() && local.is_alone() && self.age >= JOIN_TIMEOUT_TICKS
@@ -126,7 +130,8 @@ impl Machine {
     pub(super) fn start_join(&mut self, sponsor: Joining, cluster: ClusterId) {
         // The first cluster may already have admitted this node, so try another only after a timeout.
         let is_joining = self.local.is_joining() && self.join_attempt.age < JOIN_TIMEOUT_TICKS;
-        if !is_joining && self.may_start_join() && (self.local.is_alone() || self.is_adopting()) {
+        let is_free = (self.local.is_alone() || self.is_adopting()) && self.departure.may_join();
+        if !is_joining && self.may_start_join() && is_free {
             self.persist_joining(sponsor);
             self.join_attempt.cluster = Some(cluster);
             self.join_attempt.had_keys = self.holds_keys;
@@ -140,8 +145,7 @@ impl Machine {
 
     /// Whether this node is alone and has no sponsor, or one that may have died or left its cluster.
     pub fn needs_sponsor(&self) -> bool {
-        self.is_unattached()
-            || (self.local.is_alone() && self.join_attempt.age >= STALLED_JOIN_TICKS)
+        self.is_unattached() || (self.local.is_alone() && self.join_attempt.is_stalled())
     }
 
     /// Whether no change is pending. Joining discards this log, so a change that committed after the join request would

@@ -87,6 +87,10 @@ impl LocalNode {
         self.identity.joining.is_some()
     }
 
+    pub(super) fn set_incarnation(&mut self, incarnation: u64) {
+        self.identity.incarnation = incarnation;
+    }
+
     /// Starts a join request with a new number.
     pub(super) fn start_join(&mut self, sponsor: Joining) {
         self.identity.join_seq += 1;
@@ -229,8 +233,7 @@ impl LocalNode {
     }
 
     /// Returns the node through which to join `generation`, or `None` if neither the sender nor the generation's
-    /// creator is known. A removed node keeps the cluster ID until it learns of its removal, and may run a forced
-    /// failover in the meantime.
+    /// creator is known.
     pub(super) fn rejoin_sponsor(&self, from: NodeId, generation: Generation) -> Option<Joining> {
         let member = |node: NodeId| {
             let address = self.member(node)?.address.clone();

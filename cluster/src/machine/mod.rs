@@ -21,7 +21,7 @@
 //! | `departure` | leaving after CLUSTER FORGET or RESET |
 //! | `event` | the inputs and outputs |
 //! | `forced_failover` | CLUSTER FAILOVER FORCE and TAKEOVER |
-//! | `generation` | rejoining a higher generation |
+//! | `generation` | rejoining a higher generation, or after the loss of log entries |
 //! | `group` | join rules for replication groups |
 //! | `inbox` | events deferred during a write |
 //! | `join` | this node's request to join another cluster |
@@ -386,6 +386,7 @@ impl Machine {
     fn tick(&mut self) {
         self.peers.tick();
         self.membership.tick();
+        self.departure.tick_join_delay();
         if !self.local.is_superseded() {
             if self.tick_rate.tick() {
                 self.local.raft_mut().tick();
@@ -425,6 +426,9 @@ impl Machine {
         if !self.store.is_writing() {
             self.tick_forced_failover();
         }
+        if !self.store.is_writing() {
+            self.overtake_lost_counters();
+        }
     }
 
     fn receive(&mut self, frame: Frame, source_ip: Option<IpAddr>) {
@@ -434,7 +438,7 @@ impl Machine {
         }
         let is_same_cluster = frame.cluster == self.identity().cluster;
         if is_same_cluster {
-            self.compare_generations(frame.from, frame.generation, &frame.body);
+            self.compare_generations(&frame, source_ip);
         }
         let is_same_generation = frame.generation == self.identity().generation
             || test_disables(Rule::GenerationsAreIsolated);
@@ -511,11 +515,7 @@ impl Machine {
                 self.local.add_route(sender, from);
             }
             Err(InvalidMessage::Malformed(_)) => self.dropped_frames += 1,
-            Err(InvalidMessage::LostLog) => {
-                let reason =
-                    "this node has lost Raft log entries that it had acknowledged".to_owned();
-                self.local.emit(Effect::Halt { reason });
-            }
+            Err(InvalidMessage::LostLog) => self.rejoin_with_lost_log(from),
         }
     }
 

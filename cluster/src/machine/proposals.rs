@@ -62,15 +62,20 @@ impl Proposals {
         !self.in_flight.is_empty()
     }
 
+    /// Returns the highest sequence number that this process has used.
+    pub(super) fn last_seq(&self, local: &LocalNode) -> RequestSeq {
+        RequestSeq {
+            incarnation: local.identity().incarnation,
+            number: self.last_number,
+        }
+    }
+
     /// Gives a proposal its sequence number, and returns the request to send.
     fn start(&mut self, queued: QueuedProposal, local: &LocalNode) -> Request {
         self.last_number += 1;
         let request = Request {
             origin: local.id(),
-            seq: RequestSeq {
-                incarnation: local.identity().incarnation,
-                number: self.last_number,
-            },
+            seq: self.last_seq(local),
             proposal: queued.proposal,
         };
         self.in_flight.push(PendingProposal {

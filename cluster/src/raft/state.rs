@@ -120,11 +120,20 @@ impl State {
     }
 
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
-        encode(self)
+        let mut bytes = encode(self);
+        self.topology.append_annex(&mut bytes);
+        bytes
     }
 
     pub(crate) fn from_bytes(bytes: &[u8]) -> Result<State, DecodeError> {
-        decode(bytes)
+        let mut state: State = decode(bytes)?;
+        state.topology.read_annex(bytes).map_err(DecodeError)?;
+        Ok(state)
+    }
+
+    /// Returns the last request of the node that has been applied or refused.
+    pub(crate) fn last_request(&self, origin: NodeId) -> Option<RequestSeq> {
+        self.last.get(&origin).copied()
     }
 
     /// Runs `change`. A debug build then asserts that the topology is a valid successor of the previous one.
@@ -222,7 +231,13 @@ impl State {
             Membership::Promote(id) | Membership::Demote(id) => {
                 (self.topology.member_by_raft_id(*id).is_some(), None)
             }
-            Membership::Supersede(_) => (true, None),
+            Membership::Supersede(id) => {
+                // The data of the node may be as old as its log.
+                if let Some((node, _)) = self.topology.member_by_raft_id(*id) {
+                    self.topology.mark_stale(node);
+                }
+                (true, None)
+            }
             Membership::Remove(request) => {
                 let result = self.apply_request(request);
                 (self.topology.member_by_raft_id(id).is_none(), result)

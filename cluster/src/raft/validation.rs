@@ -10,7 +10,8 @@ const NUMBER_MAX: u64 = 1 << 62;
 pub(crate) enum InvalidMessage {
     /// The message is dropped for this reason.
     Malformed(&'static str),
-    /// The leader has seen entries acknowledged that this node lacks, so durable state was lost. The node must stop.
+    /// The leader has seen entries acknowledged that this node lacks, so durable state was lost. The node needs a new
+    /// Raft ID.
     LostLog,
 }
 
@@ -19,6 +20,10 @@ pub(super) fn check(message: &Message, id: u64, last: u64) -> Result<(), Invalid
     use MessageType::*;
     let kind = message.get_msg_type();
     let refuse = |reason| Err(InvalidMessage::Malformed(reason));
+    // Raft IDs only grow, so the leader has admitted this node again since its disk was written.
+    if message.to > id && kind == MsgHeartbeat {
+        return Err(InvalidMessage::LostLog);
+    }
     if message.to != id {
         return refuse("addressed to another node");
     }

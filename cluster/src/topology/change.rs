@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ClientAddress;
 use super::{
-    Address, DatabaseChange, EmptyShardPolicy, ExternalPrimary, GoalChange, InSync,
+    Address, CopiesUpdate, DatabaseChange, EmptyShardPolicy, ExternalPrimary, GoalChange, InSync,
     MigrationChange, Role, SettingsUpdate, Shard, SiteChange, Topology,
 };
 use crate::id::{NodeId, ShardId};
@@ -75,7 +75,7 @@ pub enum Change {
         expected_epoch: u64,
         candidate: NodeId,
     },
-    /// Sets the shard's acknowledgement mode and in-sync set.
+    /// Sets the shard's acknowledgement mode and in-sync set, or carries a [`CopiesUpdate`].
     SetInSync(InSync),
     /// Updates a node's address.
     #[serde(rename = "Move")]
@@ -175,6 +175,10 @@ impl Topology {
 
     /// Applies a change atomically.
     pub fn apply(&mut self, change: &Change) -> Result<Applied, Refusal> {
+        // Earlier releases refuse this change, so none of the steps below may run for it.
+        if let Some((shard, update)) = CopiesUpdate::of(change) {
+            return self.update_copies(shard, update).map(|()| Applied::Done);
+        }
         self.require_no_migration(change)?;
         self.site()
             .map_or(Ok(()), |site| site.check_allows(change))?;
@@ -344,6 +348,15 @@ impl Topology {
         if !test_disables(Rule::PromotionsRaiseEpochs) {
             self.set_epoch(shard, next);
         }
+        let promoted = &self.shards[&shard];
+        assert!(
+            promoted.epoch > epoch || test_disables(Rule::PromotionsRaiseEpochs),
+            "a promotion raises the epoch, which voids all other proposals for the old primary"
+        );
+        assert!(
+            !promoted.in_sync.contains(&primary) && !promoted.in_sync.contains(&candidate),
+            "neither the new nor the old primary is an in-sync replica"
+        );
         Ok(())
     }
 

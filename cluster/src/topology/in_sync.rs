@@ -46,6 +46,11 @@ impl Shard {
         self.ack_mode == AckMode::Async || self.in_sync.contains(&replica)
     }
 
+    /// Returns whether the replica is known to be too far behind for an automatic promotion in async mode.
+    pub fn is_stale(&self, replica: NodeId) -> bool {
+        self.ack_mode == AckMode::Async && self.copies.stale.contains(&replica)
+    }
+
     /// Makes the replica the primary.
     ///
     /// The other in-sync replicas still have every acknowledged write and stay in the set. The old primary may have
@@ -55,6 +60,7 @@ impl Shard {
         if !self.in_sync.remove(&replica) {
             self.in_sync.clear();
         }
+        self.copies.stale.remove(&replica);
         self.primary = replica;
         self.revision += 1;
     }
@@ -77,6 +83,7 @@ impl Topology {
         if update.ack_mode == AckMode::Async && !update.replicas.is_empty() {
             return Err(Refusal::InSyncWithoutAcks);
         }
+        let replicas = BTreeSet::from_iter(self.replicas(id).map(|(node, _)| node));
         let shard = self.shards.get_mut(&id).ok_or(Refusal::UnknownShard(id))?;
         let (known, expected) = (
             (shard.epoch, shard.revision),
@@ -88,6 +95,10 @@ impl Topology {
                 known,
                 expected,
             });
+        }
+        if (shard.ack_mode, update.ack_mode) == (AckMode::Durable, AckMode::Async) {
+            // Only the in-sync set has said so far which replicas are recent.
+            shard.copies.stale = &replicas - &shard.in_sync;
         }
         shard.ack_mode = update.ack_mode;
         shard.in_sync.clone_from(&update.replicas);

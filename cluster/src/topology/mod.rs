@@ -4,6 +4,7 @@
 mod change;
 mod check;
 mod client_address;
+mod copies;
 mod counters;
 mod databases;
 mod epoch;
@@ -32,6 +33,7 @@ use serde::{Deserialize, Serialize};
 pub use self::label::NodeLabel;
 pub use change::{Applied, Change};
 pub use client_address::{ClientAddress, IpFamily};
+pub use copies::{Copies, CopiesUpdate};
 pub(crate) use counters::Counters;
 pub use databases::{DatabaseChange, DatabaseLayout, Databases, Homes};
 pub(crate) use epoch::EPOCH_MAX;

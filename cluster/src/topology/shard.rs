@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::copies::Copies;
 use super::in_sync::AckMode;
 use crate::id::{NodeId, ShardId};
 use crate::slot::{Slot, SlotSet};
@@ -35,6 +36,9 @@ pub struct Shard {
     /// `None`, for compatibility with earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external_primary: Option<ExternalPrimary>,
+    /// Stored in an annex of the snapshot, which lets earlier releases read the rest.
+    #[serde(skip)]
+    pub copies: Copies,
 }
 
 /// The address of a server outside the deployment.
@@ -85,6 +89,7 @@ impl Shard {
             revision: 0,
             holds_copy: false,
             external_primary: None,
+            copies: Copies::default(),
         }
     }
 

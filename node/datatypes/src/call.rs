@@ -97,6 +97,8 @@ pub struct Memory<'a> {
     pub heap: &'a dyn Heap,
     /// The bytes in use before any key was stored.
     pub at_startup: usize,
+    /// The limit that replaces a lower `maxmemory` since the node's promotion, or 0.
+    pub inherited_limit: u64,
 }
 
 /// The node's memory management. Both methods take a lock, so handlers call them only for large values.

@@ -15,6 +15,7 @@ const NO_QUORUM: &str = "this node cannot reach a quorum of voters";
 const STANDBY: &str = "this site is a standby";
 const UNCONFIRMED: &str = "the other site may have been promoted";
 const OUT_OF_SYNC: &str = "this replica is not in the in-sync set";
+const STALE: &str = "this replica is too far behind to be promoted automatically";
 
 /// A health check endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -137,6 +138,7 @@ impl HealthCheck {
         {
             // The in-sync set is the replicas that have every acknowledged write.
             Some(members) if members.is_out_of_sync => fail(OUT_OF_SYNC),
+            Some(members) if members.is_stale => fail(STALE),
             // A rolling restart may promote this replica next.
             Some(_)
                 if report.awaits_indexes
@@ -212,6 +214,7 @@ pub(super) fn problem(phase: Phase, report: &NodeReport) -> Option<String> {
             "writes are refused because fewer than min-insync nodes are in sync"
         }
         None if members.is_some_and(|it| it.is_out_of_sync) => OUT_OF_SYNC,
+        None if members.is_some_and(|it| it.is_stale) => STALE,
         None => return report.replication.mismatch.as_ref().map(describe_mismatch),
     };
     Some(reason.to_owned())

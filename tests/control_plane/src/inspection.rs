@@ -134,7 +134,7 @@ impl World {
     }
 
     /// Checks that in async mode a promotion candidate has completed a sync with the last serving primary, unless the
-    /// current primary has lost its data.
+    /// current primary has lost its data, or yields to a node that has all of its writes and more.
     pub(crate) fn check_eligible(&self, host: usize, change: &Change) -> Result<(), String> {
         let &Change::Promote {
             shard,
@@ -161,7 +161,14 @@ impl World {
             let syncs = (candidate, shard, epoch)..=(candidate, shard, u64::MAX);
             self.service.synced.range(syncs).next().is_some()
         });
-        match has_synced || has_lost_data || served_last {
+        let successor = self.host_of(candidate).and_then(runtime);
+        let has_more = primary.zip(successor).is_some_and(|(own, theirs)| {
+            let (own, theirs) = (&own.data.log, &theirs.data.log);
+            self.host_of(shard_state.primary) == Some(host)
+                && theirs.len() > own.len()
+                && theirs.starts_with(own)
+        });
+        match has_synced || has_lost_data || served_last || has_more {
             true => Ok(()),
             false => Err(format!(
                 "at {} ms, host {host} proposes {candidate}, which has never synced with the primary of epoch {expected_epoch}",

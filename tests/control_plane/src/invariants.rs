@@ -397,16 +397,14 @@ impl Invariants {
         }
         for (generation, members) in &clusters {
             let of_cluster = |(other, _): &(&GenerationId, &Vec<&Machine>)| other.0 == generation.0;
-            let mut lower = clusters.range(..generation).filter(of_cluster).peekable();
-            let is_oldest_generation = lower.peek().is_none();
-            if let Some((other, _)) = lower.find(|(_, peers)| !have_removed(peers, members)) {
+            let mut lower = clusters.range(..generation).filter(of_cluster);
+            // Without seeds, two sides that have removed each other never meet.
+            let are_apart =
+                |peers: &[&Machine]| have_removed(peers, members) && have_removed(members, peers);
+            if let Some((other, _)) = lower.find(|(_, peers)| !are_apart(peers)) {
                 return Err(format!("{other:?} has not adopted {generation:?}"));
             }
-            // A newer generation cannot converge: it still lists the nodes of the older one, which have removed its
-            // members and ignore them.
-            if is_oldest_generation {
-                self.check_converged_in(*generation, members, machines)?;
-            }
+            self.check_converged_in(*generation, members, machines)?;
         }
         Ok(())
     }
@@ -484,8 +482,7 @@ impl Invariants {
     }
 }
 
-/// Returns whether `these` have removed all `peers`, which forced a new generation across a partition. Only an operator
-/// can choose between the two.
+/// Returns whether `these` have removed all `peers`.
 fn have_removed(these: &[&Machine], peers: &[&Machine]) -> bool {
     let has_member = |machine: &Machine, other: &Machine| {
         let node = other.identity().node;

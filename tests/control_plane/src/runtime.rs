@@ -243,10 +243,10 @@ impl NodeRuntime {
     pub(crate) fn health_sample(&self, holds_keys: bool) -> HealthSample {
         HealthSample {
             holds_keys,
-            lacks_snapshot: false,
             impairment: self.impairment.filter(|_| !self.is_isolated()),
             has_replica_contact: !self.is_isolated(),
             writes: self.data.log.len() as u64,
+            ..HealthSample::default()
         }
     }
 }

@@ -77,6 +77,27 @@ pub(crate) fn replicates_from(group: &Cluster, number: usize, port: u16) -> bool
         && group.group_field(number, "master_link_status") == "up"
 }
 
+/// Node 0 is the primary and has a key, node 1 is started with `replica_args`, and node 2 is a witness.
+pub(crate) fn with_witness(args: &[&str], replica_args: &[&str]) -> Cluster {
+    let mut group = nodes(1, args);
+    wait_for_reply(&group, 0, "SET first 1", &Value::ok());
+    for args in [replica_args, &["--witness"]] {
+        let added = group.add(args);
+        group.meet(added, 0);
+    }
+    let all_vote = || (0..3).all(|number| group.group_field(number, "group_voters") == "3");
+    assert!(wait_until(TIMEOUT, all_vote), "{}", group.logs());
+    group
+}
+
+#[track_caller]
+pub(crate) fn wait_for_link(group: &Cluster, replica: usize, primary: usize) {
+    let is_linked = wait_until(TIMEOUT, || {
+        replicates_from(group, replica, group.port(primary))
+    });
+    assert!(is_linked, "{}", group.logs());
+}
+
 /// Repeats a command until it returns `reply`.
 #[track_caller]
 pub(crate) fn wait_for_reply(group: &Cluster, number: usize, line: &str, reply: &Value) {

@@ -6,6 +6,7 @@
 //!   switchover.rs        FAILOVER, REPLICAOF NO ONE
 //!   external_primary.rs  migrating from and back to a server outside the group
 //!   promotion.rs         only a node with the shard's data is promoted, or resumes after a restart
+//!   restarts.rs          stops, returns and promotions keep the data; the simulator has the races
 //!   restore.rs           new nodes with a backup or an empty disk
 //!   resyncs.rs           restarts and failovers without a full resync; replicas that stay in sync
 //!   identity.rs          another process at a member's address, or with its node ID
@@ -22,6 +23,7 @@ mod files;
 mod fixture;
 mod identity;
 mod promotion;
+mod restarts;
 mod restore;
 mod resyncs;
 mod seeded;

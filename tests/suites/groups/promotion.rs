@@ -8,33 +8,12 @@ use almandine_tests::process::wait_until;
 use almandine_tests::resp::Value;
 
 use crate::groups::fixture::{
-    TIMEOUT, group, nodes, replicates_from, sole_primary, wait_for_reply, wait_until_healthy,
+    TIMEOUT, group, sole_primary, wait_for_link, wait_for_reply, wait_until_healthy, with_witness,
 };
 
 const AOF: [&str; 2] = ["--appendonly", "yes"];
 const DURABLE: [&str; 4] = ["--appendonly", "yes", "--ack-mode", "durable"];
 const WAITING_MESSAGE: &str = "The shard waits for the node that has its data";
-
-/// Node 0 is the primary and has a key, node 1 is started with `replica_args`, and node 2 is a witness.
-fn with_witness(args: &[&str], replica_args: &[&str]) -> Cluster {
-    let mut group = nodes(1, args);
-    wait_for_reply(&group, 0, "SET first 1", &Value::ok());
-    for args in [replica_args, &["--witness"]] {
-        let added = group.add(args);
-        group.meet(added, 0);
-    }
-    let all_vote = || (0..3).all(|number| group.group_field(number, "group_voters") == "3");
-    assert!(wait_until(TIMEOUT, all_vote), "{}", group.logs());
-    group
-}
-
-#[track_caller]
-fn wait_for_link(group: &Cluster, replica: usize, primary: usize) {
-    let is_linked = wait_until(TIMEOUT, || {
-        replicates_from(group, replica, group.port(primary))
-    });
-    assert!(is_linked, "{}", group.logs());
-}
 
 /// Asserts that the group logs [`WAITING_MESSAGE`] instead of promoting a node.
 #[track_caller]

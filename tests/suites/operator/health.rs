@@ -359,6 +359,7 @@ fn a_dead_voter_loses_its_vote_before_a_spare_replaces_it() {
 fn a_failover_prefers_the_fit_replica_and_takes_an_unfit_one_only_by_force() {
     let mut group = start_group(3, &["--ack-mode", "durable"]);
     group.allow_warning("This node has a defect");
+    group.allow_warning("exceeds maxmemory");
     let (primary, replicas) = (with_role(&group, "master")[0], with_role(&group, "slave"));
     let (unfit, fit) = (replicas[0], replicas[1]);
     group.call_ok(

@@ -25,6 +25,7 @@ const WARNINGS: &[&str] = &[
     "expected a JWK set",
     "Search indexes cannot be built",
     "The AOF ends with an incomplete command",
+    "The data of the former primary exceeds maxmemory",
     "this node joined its cluster with",
     "this node was a member of the replication group",
     "This node has a defect",

@@ -209,7 +209,9 @@ fn print(deployment: &Deployment, repairs: &[Repair]) {
     let missing = missing_nodes(deployment);
     if !missing.is_empty() {
         output::line(format_args!("Missing: {}.", list(&missing)));
-        output::line("If they can be started with their data, do that instead: it loses nothing.");
+        output::line(
+            "If they can be started with their data, do that instead: it keeps all that they have saved.",
+        );
         output::line("If they are only cut off, both sides will accept writes.\n");
     }
     let rows = repairs.iter().map(|Repair { primary, action }| {

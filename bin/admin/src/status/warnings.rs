@@ -71,6 +71,11 @@ const NODE_RULES: &[NodeRule] = &[
         },
     },
     NodeRule {
+        message: "the data exceeds maxmemory, so a higher limit has applied since the promotion",
+        remedy: "Raise maxmemory, delete keys, or fail back. Setting maxmemory, or a crash, applies it and can evict keys.",
+        applies: |node| node.number("maxmemory_inherited") > Some(0),
+    },
+    NodeRule {
         message: "a defect can take 15 s to show, because HEALTH REHEARSE is denied",
         remedy: "Allow this user to run HEALTH.",
         applies: |node| node.refuses_rehearsal,

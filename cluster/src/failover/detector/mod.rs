@@ -99,8 +99,10 @@ struct PeerState {
     suspects: Vec<NodeId>,
     /// Since when it has been a primary without claiming its lease.
     no_claim_since: Option<u64>,
-    /// The last incarnation in which it claimed the lease.
-    claimed: Option<u64>,
+    /// The last incarnation in which it claimed the lease, and the time of that claim.
+    claimed: Option<(u64, u64)>,
+    /// When its process first reported, or last reported that it was loading.
+    started_at: u64,
     /// When the verdict last changed.
     verdict_at: u64,
 }
@@ -236,6 +238,21 @@ impl Detector {
             .map_or(0, |peer| peer.reported_at)
     }
 
+    /// Returns when the node last claimed its lease, if it has done so since it became a primary.
+    pub(super) fn claimed_at(&self, node: NodeId) -> Option<u64> {
+        Some(self.peer_states.get(&node)?.claimed?.1)
+    }
+
+    /// Returns when the node's process first reported or was last loading, or 0 if it has never reported.
+    pub(super) fn started_at(&self, node: NodeId) -> u64 {
+        self.peer_states.get(&node).map_or(0, |it| it.started_at)
+    }
+
+    /// Returns whether this node has no sign that the peer's last process still runs.
+    pub(super) fn may_have_ended(&self, node: NodeId) -> bool {
+        self.has_exited(node) || self.reported_at(node) == 0
+    }
+
     /// Returns when the node last reported its replication link as up.
     pub(super) fn linked_at(&self, node: NodeId) -> u64 {
         self.peer_states.get(&node).map_or(0, |peer| peer.linked_at)
@@ -254,8 +271,8 @@ impl Detector {
         (pong_cycle > cycle).then_some(data)
     }
 
-    /// Drops the reports of a duplicate process that used this node ID: their sequence numbers could make the real
-    /// member's reports look outdated.
+    /// Drops the reports of another process with this node ID. The sequence numbers of a duplicate, or of the time before
+    /// a disk was restored, could make the member's reports look outdated.
     pub(super) fn forget_reports(&mut self, node: NodeId) {
         if let Some(peer) = self.peer_states.get_mut(&node) {
             (peer.report, peer.last_pong) = (None, None);
@@ -370,7 +387,7 @@ impl Detector {
     pub(super) fn record_claim(&mut self, node: NodeId, is_primary: bool, claims: bool, now: u64) {
         if let Some(peer) = self.peer_states.get_mut(&node) {
             peer.claimed = match claims {
-                true => peer.report.as_ref().map(|report| report.seq.incarnation),
+                true => peer.report.as_ref().map(|it| (it.seq.incarnation, now)),
                 false => peer.claimed.filter(|_| is_primary),
             };
             peer.no_claim_since = match is_primary && !claims {
@@ -387,7 +404,7 @@ impl Detector {
             let incarnation = peer.report.as_ref().map(|report| report.seq.incarnation);
             let has_restarted = peer
                 .claimed
-                .is_some_and(|before| Some(before) < incarnation);
+                .is_some_and(|(before, _)| Some(before) < incarnation);
             let since = peer.no_claim_since;
             since.is_some_and(|since| has_restarted || now >= since + for_ms)
         };
@@ -420,6 +437,10 @@ impl Detector {
         let known = peer.report.as_ref().map(|report| report.seq);
         if known.is_some_and(|known| report.seq < known) {
             return false;
+        }
+        if report.data.is_none() || known.is_none_or(|it| it.incarnation != report.seq.incarnation)
+        {
+            peer.started_at = now;
         }
         peer.reported_at = now;
         peer.view.is_linked = report.data.is_some_and(|data| data.is_linked);

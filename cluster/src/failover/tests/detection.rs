@@ -5,8 +5,9 @@ use super::healthy_cluster;
 use super::plan::node;
 use super::world::World;
 use crate::frame::{Body, Frame, VERSION};
-use crate::id::ClusterId;
+use crate::id::{ClusterId, ShardId};
 use crate::record::Generation;
+use crate::view::Verdict;
 
 /// Returns the verdict of host `observer` on host `subject`.
 fn verdict(world: &World, observer: usize, subject: usize) -> Verdict {

@@ -6,6 +6,7 @@ use super::super::*;
 use super::plan::{node, shard};
 use super::world::World;
 use super::{healthy_cluster, with_policy};
+use crate::topology::Change;
 
 fn reason(world: &World, number: usize) -> Option<Reason> {
     match world.hosts[number].authority {

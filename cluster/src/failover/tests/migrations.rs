@@ -4,6 +4,7 @@ use super::super::*;
 use super::healthy_cluster;
 use super::plan::{node, shard};
 use super::world::World;
+use crate::id::ShardId;
 
 fn replicas_of(world: &World, shard_number: usize) -> Vec<usize> {
     let topology = world.topology();

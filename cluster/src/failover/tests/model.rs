@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use super::super::*;
 use super::world::{SimEvent, World};
-use crate::topology::Kind;
-use crate::topology::Role;
+use crate::id::ShardId;
+use crate::topology::{Change, Kind, Role};
 
 /// How long a voter must have reached a primary before the checks count it, to allow for message delays.
 const PROPAGATION_MS: u64 = 300;

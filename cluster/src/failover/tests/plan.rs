@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 
 use super::super::*;
-use crate::id::ClusterId;
+use crate::id::{ClusterId, ShardId};
 use crate::slot::Slot;
-use crate::topology::{Address, Admission, Kind};
+use crate::topology::{Address, Admission, Change, Kind};
 
 /// The number of members of each shard, and the number of witnesses (voters without data).
 #[derive(Debug, Clone)]

@@ -4,6 +4,8 @@ use super::super::*;
 use super::healthy_cluster;
 use super::plan::node;
 use super::world::World;
+use crate::refusal::Refusal;
+use crate::topology::Change;
 
 fn refusal(world: &World, number: usize) -> Option<Refusal> {
     world.hosts[number].outcome.clone()?.err()

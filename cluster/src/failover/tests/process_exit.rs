@@ -6,6 +6,7 @@ use super::super::*;
 use super::healthy_cluster;
 use super::plan::{node, shard};
 use super::world::World;
+use crate::view::Verdict;
 
 /// Returns a cluster whose Raft leader is the last host, which these tests never stop.
 fn world(shards: &[usize], witnesses: usize) -> World {

@@ -4,6 +4,7 @@ use super::super::*;
 use super::healthy_cluster;
 use super::plan::{node, shard};
 use super::world::{Host, World};
+use crate::topology::Change;
 
 /// Returns the reasons that all hosts have logged for a stage.
 fn logged(world: &World, stage: Stage) -> Vec<&'static str> {

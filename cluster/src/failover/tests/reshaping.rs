@@ -7,7 +7,7 @@ use super::plan::{node, shard};
 use super::world::World;
 use crate::id::{ClusterId, MigrationId};
 use crate::topology::{
-    Admission, Attempt, Confirmed, GoalChange, Layout, MigrationChange, MigrationRequest,
+    Admission, Attempt, Change, Confirmed, GoalChange, Layout, MigrationChange, MigrationRequest,
 };
 
 fn commit(world: &mut World, changes: impl IntoIterator<Item = Change>) {

@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use super::super::*;
 use super::plan::{ClusterShape, build_topology, node, shard};
-use crate::topology::Kind;
-use crate::topology::Role;
+use crate::id::ShardId;
+use crate::refusal::Refusal;
 use crate::topology::tests::random::Rng;
+use crate::topology::{Change, Kind, Role};
+use crate::view::Verdict;
 
 #[derive(Debug)]
 pub(super) struct Host {

@@ -381,21 +381,89 @@ fn raft_leader_removes_its_withdrawn_primary() {
     assert!(matches!(topology.role(replica), Some(Role::Primary(_))));
 }
 
-/// Members ignore the generation of a removed node, however high it is.
-#[test]
-fn ignores_generation_of_removed_node() {
+/// Node 4 takes over on its own, while the others remove it.
+fn split_with_removal() -> Net {
     let mut net = Net::shard(4);
-    let removed = node(4);
     for other in 1..=3 {
-        net.partitions.insert((node(other), removed));
+        net.partitions.insert((node(other), node(4)));
     }
-    net.propose(1, Proposal::Forget(removed)).unwrap();
+    net.propose(1, Proposal::Forget(node(4))).unwrap();
     net.force(4, true).unwrap();
+    net
+}
+
+#[test]
+fn the_generation_of_a_removed_node_wins_when_the_sides_meet() {
+    let mut net = split_with_removal();
     net.partitions.clear();
+    net.converge(4, 3);
+    assert_eq!(net.machine(1).identity().generation.counter, 2);
+    assert!(net.is_primary(4) && !net.is_primary(1));
+}
+
+#[test]
+fn the_lower_generation_gives_up_its_slots_if_both_sides_have_removed_each_other() {
+    let mut net = split_with_removal();
+    for other in 1..=3 {
+        net.propose(4, Proposal::Forget(node(other))).unwrap();
+    }
+    net.partitions.clear();
+    for other in 1..=3 {
+        let frame = net.machine(4).invitation(LOCALHOST);
+        net.deliver(node(4), node(other), frame);
+    }
     net.tick(200);
-    net.assert_converged(1..=3);
-    assert_eq!(net.machine(1).identity().generation.counter, 1);
-    assert!(net.is_primary(1));
+    for number in 1..=4 {
+        let topology = net.machine(number).topology();
+        let mut shards = topology.shards().values();
+        let owns_slots = shards.any(|it| it.primary == node(number) && !it.slots.is_empty());
+        assert_eq!(owns_slots, number == 4);
+    }
+}
+
+#[test]
+fn a_node_from_an_older_disk_rejoins_as_a_stale_replica_and_can_propose() {
+    let mut net = Net::shard(3);
+    let restored = (2..=3).find(|&it| !net.machine(it).is_leader()).unwrap();
+    let disk = net.disks[&node(restored)].clone();
+    let bump = || Proposal::Change(Change::BumpEpoch { node: node(1) });
+    // The later restores also set back the number of the join request.
+    for _ in 0..3 {
+        for _ in 0..3 {
+            net.restart(restored);
+            net.converge(3, 3);
+            net.propose(restored, bump()).unwrap();
+        }
+        net.tick(10);
+        let raft_id = net.machine(restored).identity().raft_id;
+        net.disks.insert(node(restored), disk.clone());
+        net.restart(restored);
+        net.tick(10);
+        for _ in 0..3000 {
+            if net.machine(restored).identity().raft_id <= raft_id {
+                net.tick(1);
+            }
+        }
+        net.converge(3, 3);
+        assert!(net.machine(restored).identity().raft_id > raft_id);
+        assert!(net.own_shard().1.is_stale(node(restored)));
+        net.propose(restored, bump()).unwrap();
+    }
+}
+
+#[test]
+fn a_running_node_that_was_removed_does_not_join_again_at_once() {
+    let mut net = Net::shard(2);
+    net.propose(1, Proposal::Forget(node(2))).unwrap();
+    let mut is_member_after = |ticks| {
+        net.tick(ticks);
+        let frame = net.machine(1).invitation(LOCALHOST);
+        net.deliver(node(1), node(2), frame);
+        net.tick(10);
+        net.machine(1).topology().member(node(2)).is_some()
+    };
+    assert!(!is_member_after(45));
+    assert!(is_member_after(80));
 }
 
 #[test]

@@ -55,7 +55,7 @@ struct Budget<'a> {
 
 impl<'a> Budget<'a> {
     fn of(call: &Call<'a>) -> Self {
-        let limit = call.params.maxmemory as usize;
+        let limit = call.params.maxmemory.max(call.memory.inherited_limit) as usize;
         let credit = match call.params.maxmemory_policy {
             Policy::NoEviction if !call.params.has_tier() => 0,
             _ => limit / EVICTION_CREDIT_DIVISOR,

@@ -94,6 +94,7 @@ pub(crate) fn refusal_error(refusal: Refusal) -> CommandError {
         StaleRevision { id, known, expected } => format!("ERR Shard {id} is at revision {}.{}, not {}.{}", known.0, known.1, expected.0, expected.1),
         NotInShard(candidate, shard) => format!("ERR Node {candidate} is not in shard {shard}"),
         NotReplicaOf(node, id) => format!("ERR Node {node} is not a replica in shard {id}"),
+        ShuttingDown => "ERR This replica is shutting down".into(),
         InSyncWithoutAcks => "ERR An in-sync set requires replica acknowledgements".into(),
         CandidateNotInSync(candidate, shard) => format!("NOGOODREPLICA Node {candidate} may lack writes that shard {shard} has acknowledged"),
         NotReplica => "ERR You should send CLUSTER FAILOVER to a replica".into(),

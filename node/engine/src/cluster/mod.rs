@@ -36,7 +36,7 @@ use almandine_cluster::site::SiteStatus;
 use almandine_cluster::topology::{
     MirrorState, Pair, Role, SettingsDigest, Shard, SwitchStage, Topology,
 };
-use almandine_cluster::version::ClusterVersion;
+use almandine_cluster::version::{ClusterVersion, Feature};
 use almandine_cluster::view::{EndpointType, Link, Peer, Routing, View};
 use almandine_journal::replication::Replication;
 use almandine_resources::published::Published;
@@ -422,6 +422,18 @@ impl Cluster {
             _ if replication.is_flushed_for_resync() => Some(Contents::Flushed),
             _ => Some(Contents::Partial),
         }
+    }
+
+    /// Whether this node is a replica that its primary has yet to find recent enough for an automatic promotion.
+    pub(crate) fn is_stale_replica(&self) -> bool {
+        let view = self.cluster_view();
+        // A primary of an earlier release never removes the mark.
+        let keeps_records = |primary| {
+            let version = self.config.get().peer_versions.get(&primary).copied();
+            version.is_some_and(|it| it.supports(Feature::Standing))
+        };
+        view.own_shard()
+            .is_some_and(|shard| shard.is_stale(view.myself) && keeps_records(shard.primary))
     }
 
     /// Returns whether the node has any keys, as last reported by the command thread.

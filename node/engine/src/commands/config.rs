@@ -13,6 +13,18 @@ use crate::commands::table;
 use crate::node::effects::{Effect, Rebind};
 use crate::process::open_files;
 
+/// The value in effect can differ from that of these parameters, so an operator's request counts as a change in any case.
+const ACT_WHEN_SET: [&str; 2] = ["ack-mode", "maxmemory"];
+
+/// Why parameters are assigned.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Occasion {
+    /// The node applies the cluster-wide settings that it had stored.
+    #[default]
+    Startup,
+    Request,
+}
+
 /// Handles CONFIG GET. As in Redis, a name without wildcards is echoed as the client spelled it.
 pub fn get(call: &mut NodeCall<'_>) -> CommandResult {
     let params = call.services.latest_params();
@@ -56,7 +68,7 @@ pub fn set(call: &mut NodeCall<'_>) -> CommandResult {
     {
         return settings::change(call, call.command.name, call.args);
     }
-    assign(call, &chosen)?;
+    assign(call, &chosen, Occasion::Request)?;
     call.reply.ok();
     Ok(())
 }
@@ -110,7 +122,11 @@ pub(super) fn with_assignments(
 }
 
 /// Changes the parameters of this node atomically.
-pub(super) fn assign(call: &NodeCall<'_>, chosen: &[Assignment<'_>]) -> CommandResult {
+pub(super) fn assign(
+    call: &NodeCall<'_>,
+    chosen: &[Assignment<'_>],
+    occasion: Occasion,
+) -> CommandResult {
     let before = call.services.latest_params();
     let after = with_assignments(&before, chosen)?;
     if after.ack_mode == "durable" && call.services.cluster().is_none() {
@@ -121,7 +137,10 @@ pub(super) fn assign(call: &NodeCall<'_>, chosen: &[Assignment<'_>]) -> CommandR
     }
     let mut changed: Vec<String> = chosen
         .iter()
-        .filter(|(param, ..)| param.source(&before) != param.source(&after))
+        .filter(|(param, ..)| {
+            param.source(&before) != param.source(&after)
+                || (occasion == Occasion::Request && ACT_WHEN_SET.contains(&param.name))
+        })
         .map(|(param, ..)| param.name.to_owned())
         .collect();
     changed.dedup();

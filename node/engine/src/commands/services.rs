@@ -61,6 +61,7 @@ impl<'a> Services<'a> {
         Memory {
             heap: self.0,
             at_startup: stats.startup_memory,
+            inherited_limit: self.0.inherited_limit(),
         }
     }
 

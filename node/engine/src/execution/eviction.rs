@@ -240,7 +240,7 @@ pub(super) fn excess_with(core: &Core, more: usize) -> usize {
 
 /// Returns the bytes above `maxmemory` if `more` were allocated, also on a node that does not evict.
 pub(super) fn overshoot(core: &Core, more: usize) -> usize {
-    let limit = core.params.maxmemory as usize;
+    let limit = core.node.memory_limit(&core.params) as usize;
     if limit == 0 || memory::used() + more <= limit.saturating_add(tier_buffers(core)) {
         return 0;
     }

@@ -85,6 +85,7 @@ impl Engine {
         }
         self.replica_stream.forget_reads();
         self.abort_pending_full_resync();
+        self.core.node.inherit_limit(message);
         self.core.role_change().apply(message);
         self.site.refresh(&self.core);
     }

@@ -69,6 +69,7 @@ impl Engine {
         self.core.record_expired();
         self.core.notify_changes();
         self.tick_search();
+        self.core.node.review_inherited_limit();
         self.round_buffers.free_if_idle(self.core.keyspace.now_ms);
         self.core
             .stats

@@ -13,6 +13,15 @@ use super::Node;
 use crate::cluster::Cluster;
 
 impl Node {
+    /// Returns the bytes that will count toward `maxmemory` once the backlog, which a full resync empties, has filled.
+    pub(super) fn needed_memory(&self) -> u64 {
+        let (used, exempt) = self.journal.used_and_exempt();
+        let buffers = self.tier.as_ref().map_or(0, |it| it.store.buffer_memory());
+        let (_, backlog) = self.journal.backlog();
+        let unfilled = (self.params().repl_backlog_size).saturating_sub(backlog as u64);
+        (used.saturating_sub(exempt + buffers) as u64).saturating_add(unfilled)
+    }
+
     /// Returns the capabilities without the users, whose digests depend on the receiver.
     pub fn capabilities(&self) -> Capabilities {
         let view = self.cluster.as_ref().map(Cluster::cluster_view);
@@ -23,12 +32,7 @@ impl Node {
             params.ack_mode = "durable";
         }
         let mut own = requirements::configured(&params);
-        let (used, exempt) = self.journal.used_and_exempt();
-        let buffers = self.tier.as_ref().map_or(0, |it| it.store.buffer_memory());
-        // The backlog counts toward `maxmemory`, and is empty after a full resync.
-        let (_, backlog) = self.journal.backlog();
-        let unfilled = params.repl_backlog_size.saturating_sub(backlog as u64);
-        own.memory.0 = (used.saturating_sub(exempt + buffers) as u64).saturating_add(unfilled);
+        own.memory = (self.needed_memory(), self.memory_limit(&params));
         own.tier = self.tier.as_ref().map(|tier| TierVitals {
             usage: (tier.store.counters.live.get(), tier.store.capacity()),
             is_exhausted: tier.is_exhausted(),

@@ -6,6 +6,7 @@ mod capabilities;
 pub mod effects;
 pub mod file_locks;
 pub mod incidents;
+mod inherited_limit;
 pub mod lazyfree;
 pub mod login;
 pub mod persistence;
@@ -44,6 +45,7 @@ use self::audit::Audit;
 use self::effects::{Effect, EffectSink, Shutdown};
 use self::file_locks::FileLocks;
 use self::incidents::Incidents;
+use self::inherited_limit::InheritedLimit;
 use self::lazyfree::Lazyfree;
 use self::persistence::PersistenceStatus;
 use self::progress::Progress;
@@ -118,6 +120,8 @@ pub struct Node {
     pub rehearsals: Rehearsals,
     /// Recorded on several threads; `HistoryActor` stores them.
     pub incidents: Incidents,
+    /// Set by the engine, and reported to peers by other threads.
+    inherited: InheritedLimit,
 }
 
 /// The mode in which a node runs.
@@ -284,6 +288,7 @@ impl Node {
             tls: Tls::default(),
             rehearsals: Rehearsals::default(),
             incidents: Incidents::default(),
+            inherited: InheritedLimit::default(),
         }
     }
 
@@ -476,6 +481,9 @@ impl Node {
                 acl.replace_accepted_password(&self.params(), &params);
                 Ok::<(), ()>(())
             });
+        }
+        if has_changed("maxmemory") {
+            self.inherited.clear();
         }
         self.publish(params);
         self.effects

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use almandine_cluster::defect::Defect;
-use almandine_cluster::health::DiskVitals;
+use almandine_cluster::health::{Capabilities, DiskVitals};
 use almandine_cluster::id::NodeId;
 use arc_swap::ArcSwap;
 
@@ -27,6 +27,8 @@ pub struct Outcome {
     pub defects: Vec<Defect>,
     /// The last primary with which this node was compared while it had that primary's data.
     pub compared_with: Option<NodeId>,
+    /// The last report of a primary that this node has replicated from.
+    pub primary: Option<Capabilities>,
     /// Whether this primary was compared with its counterpart while both had their data. Otherwise the lack of
     /// defects says nothing about the standby.
     pub has_compared_sites: bool,
@@ -84,6 +86,14 @@ impl Node {
         !self.indexes.is_rebuilding.load(Ordering::Relaxed)
             && !latest.defects.iter().any(|it| it.kind.impairs_reporter())
             && !self.awaits_comparison()
+    }
+
+    /// Whether this node is a replica whose promotion would lose data or fail requests.
+    pub fn is_harmful_successor(&self) -> bool {
+        let latest = self.rehearsals.latest.load();
+        self.replication.is_replica()
+            && (self.indexes.is_rebuilding.load(Ordering::Relaxed)
+                || latest.defects.iter().any(|it| it.kind.is_harmful()))
     }
 
     /// Whether the planner could promote this replica before any rehearsal has compared it with its primary.

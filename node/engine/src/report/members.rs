@@ -35,6 +35,8 @@ pub struct Members {
     /// Whether this node is a replica in a shard with `ack-mode durable` and is not in the in-sync set: the replicas
     /// that have every acknowledged write.
     pub is_out_of_sync: bool,
+    /// Whether this node is a replica in async mode, and too far behind for an automatic promotion.
+    pub is_stale: bool,
     /// Whether `cluster_state` is `ok`.
     pub is_up: bool,
     /// The numeric fields of CLUSTER INFO.
@@ -145,6 +147,7 @@ impl Members {
                 && cluster_view
                     .own_shard()
                     .is_some_and(|shard| !shard.may_promote(cluster_view.myself)),
+            is_stale: cluster.is_stale_replica(),
             is_up: cluster_view.routing.state() == State::Ok && (may_act_as_primary || !is_primary),
             info_fields: cluster_view
                 .view(&observations)

@@ -39,6 +39,8 @@ pub struct Memory {
     pub system_total: u64,
     /// `maxmemory`; 0 means no limit.
     pub limit: u64,
+    /// The higher limit that the node keeps since its promotion, or 0.
+    pub inherited_limit: u64,
     /// `maxmemory-policy`.
     pub policy: String,
     /// Name and version of the allocator.
@@ -113,6 +115,7 @@ impl Memory {
             exempt: exempt as u64,
             system_total: process::total_memory().unwrap_or(0),
             limit: params.maxmemory,
+            inherited_limit: node.inherited_limit(),
             policy: String::from_utf8_lossy(&policy).into_owned(),
             allocator: node.process.allocator.name.clone(),
             is_compacting: source.stats.keyspace.compaction.since_ms.is_some(),
@@ -190,6 +193,7 @@ impl Memory {
         self.script_fields(out);
         out.size("maxmemory", self.limit);
         out.text("maxmemory_policy", &self.policy);
+        out.number("maxmemory_inherited", self.inherited_limit);
         self.ratio_fields(out);
         out.numbers(&[
             ("mem_not_counted_for_evict", self.exempt),

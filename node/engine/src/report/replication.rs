@@ -20,9 +20,9 @@ pub struct Replication {
     pub now_ms: i64,
     /// `None` on a primary.
     pub upstream: Option<Upstream>,
-    /// The link of a durable pair is new, and the replica has yet to join the in-sync set. INFO still shows the link as
+    /// The link is new, and the replica is still stale, or outside the in-sync set of a pair. INFO shows the link as
     /// down, because scripts take `up` to mean that the replica can be promoted.
-    is_joining_pair: bool,
+    awaits_eligibility: bool,
     /// How this replica is known to differ from its primary.
     pub mismatch: Option<Mismatch>,
     /// An earlier mismatch, which is reported in either role.
@@ -142,8 +142,9 @@ impl Replication {
         let is_new = |link: &Upstream| now_ms.abs_diff(link.since_ms) < params.isr_timeout;
         Replication {
             now_ms,
-            is_joining_pair: upstream.as_ref().is_some_and(is_new)
-                && cluster_view.is_some_and(ClusterView::is_outside_set_of_pair),
+            awaits_eligibility: upstream.as_ref().is_some_and(is_new)
+                && (cluster_view.is_some_and(ClusterView::is_outside_set_of_pair)
+                    || node.cluster.as_ref().is_some_and(Cluster::is_stale_replica)),
             upstream,
             mismatch: (replication.verification.mismatch()).filter(|_| replication.is_replica()),
             healed: replication.verification.healed(),
@@ -241,7 +242,7 @@ impl Replication {
         let now_ms = self.now_ms;
         let seconds = |since_ms: i64| Value::Integer((now_ms - since_ms).max(0) / 1000);
         let is_connected = upstream.state == LinkState::Connected;
-        let is_up = is_connected && !self.is_joining_pair;
+        let is_up = is_connected && !self.awaits_eligibility;
         let is_syncing = upstream.state == LinkState::Sync;
         out.text("role", "slave");
         out.text("master_host", &upstream.host);

@@ -235,7 +235,7 @@ impl Links {
             Some(Some(payload)) => self.bus.do_send(payload.to(peer.bytes())),
             Some(None) if same_cluster && self.permanent.contains_key(&peer) => {}
             // The peer may be a member that this node does not know of yet, so give it time to announce itself.
-            Some(None) if same_cluster => {
+            Some(None) if same_cluster && invitation.is_none() => {
                 self.on_demand.insert(peer, 0);
             }
             Some(None) => match invitation {

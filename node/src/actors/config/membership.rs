@@ -19,6 +19,7 @@ use almandine_storage::formats::disk;
 use almandine_storage::formats::meta_store::{self, MetaStore};
 use tracing::{info, warn};
 
+use super::clean_stop::CleanStop;
 use super::removed_file::{FileState, OnRemovedFile, is_missing, receipt};
 use super::{cluster_view, nodes_conf_import};
 use crate::actors::listener;
@@ -34,6 +35,7 @@ pub struct Membership {
     pub(super) sockets: Vec<TcpListener>,
     /// The cluster version that the node announces.
     pub(super) version: ClusterVersion,
+    pub(crate) clean_stop: Option<CleanStop>,
 }
 
 impl Membership {
@@ -68,6 +70,7 @@ impl Membership {
             (FileState::Recorded | FileState::Unrecorded, _) => {}
         }
         membership.sockets = sockets;
+        membership.adopt_clean_stop(params);
         membership.verify_mode(params)?;
         let machine = &membership.machine;
         info!(
@@ -79,6 +82,18 @@ impl Membership {
             "Opened the cluster state"
         );
         Ok(Some(membership))
+    }
+
+    /// Reads the record of a clean stop, and passes it on in case this start ends before the node has loaded its files.
+    fn adopt_clean_stop(&mut self, params: &Params) {
+        let identity = self.machine.identity();
+        let (node, start) = (identity.node, identity.incarnation);
+        self.clean_stop = CleanStop::read(params, node, start);
+        if let Some(record) = &self.clean_stop
+            && let Err(error) = record.write(params, node, start)
+        {
+            warn!(%error, "Cannot renew the record of the last clean stop");
+        }
     }
 
     /// Recovers the state from a copy, which it makes in the empty directory `scratch`. Binds no socket and changes
@@ -131,6 +146,7 @@ impl Membership {
             effects,
             sockets: Vec::new(),
             version: ClusterVersion::SUPPORTED,
+            clean_stop: None,
         };
         Ok((membership, file_state))
     }

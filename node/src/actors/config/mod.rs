@@ -25,6 +25,7 @@
 //! Architecture invariant: the role of the node changes only by the messages that driver/   sends to the command
 //! thread.
 
+pub(super) mod clean_stop;
 mod cluster_view;
 mod driver;
 mod links;
@@ -153,6 +154,7 @@ impl ConfigActor {
             effects,
             sockets,
             version,
+            ..
         } = membership;
         self.check_remote_peers(&machine);
         let me = ctx.address();
@@ -369,6 +371,9 @@ impl Handler<ParametersChanged> for ConfigActor {
         let access = self.access();
         self.with_driver(|driver| driver.set_access(access));
         self.with_driver(ClusterDriver::reconfigure);
+        if names.iter().any(|name| name == "ack-mode") {
+            self.with_driver(|driver| driver.request_ack_mode());
+        }
         // Persistence may have been enabled or disabled, or the fsync policy changed.
         self.node
             .effects

@@ -4,8 +4,8 @@ use actix::{Context, Handler};
 use almandine_cluster::driver::DetectorInput;
 use almandine_cluster::failover::{Event, Message, ShutdownOutcome, SwitchoverMessage};
 
-use super::FailureDetectorActor;
 use super::messages::{Detect, PrepareShutdown};
+use super::{FailureDetectorActor, inputs};
 use crate::actors::shard::messages::WritesPaused;
 
 impl Handler<Detect> for FailureDetectorActor {
@@ -24,6 +24,11 @@ impl Handler<Detect> for FailureDetectorActor {
                 message: Message::Switchover(SwitchoverMessage::Paused { position, .. }),
                 ..
             } => self.refresh_at_offset(position.offset, ctx),
+            // A defect that `status` has shown must count, even before the next tick.
+            Event::Received {
+                message: Message::Switchover(SwitchoverMessage::Offered { .. }),
+                ..
+            } => self.handle_event(Event::Observed(inputs::health_sample(&self.node))),
             Event::LinkUp { node } => drop(self.exited.remove(node)),
             Event::ProcessExited { node } => drop(self.exited.insert(*node)),
             _ => {}
@@ -50,6 +55,17 @@ impl Handler<PrepareShutdown> for FailureDetectorActor {
                 match self.driver.failover() {
                     Some(_) => self.handle_event(Event::PrepareShutdown { timeout_ms }),
                     None => self.notify_shutdown_ready(ShutdownOutcome::NotNeeded),
+                }
+            }
+            PrepareShutdown::Announce {
+                attempt,
+                offset,
+                reply_to,
+            } => {
+                self.pending_shutdown = Some((attempt, reply_to));
+                match self.driver.failover() {
+                    Some(_) => self.handle_event(Event::AnnounceStop { offset }),
+                    None => self.notify_shutdown_ready(ShutdownOutcome::Announced),
                 }
             }
             PrepareShutdown::Cancel => {

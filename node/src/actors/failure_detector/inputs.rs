@@ -32,6 +32,7 @@ pub(crate) fn settings(params: &Params) -> Settings {
         stall_timeout_ms: unless_zero(params.cluster_stall_timeout),
         dead_member_timeout_ms: unless_zero(params.cluster_dead_member_timeout),
         replica_validity_factor: unless_zero(params.cluster_replica_validity_factor.into()),
+        return_timeout_ms: unless_zero(params.cluster_return_timeout),
         manual_failover_timeout_ms: params.cluster_manual_failover_timeout,
         shard_size: match params.cluster_primaries {
             _ if params.is_in_group() => ShardSize::Group,
@@ -64,6 +65,7 @@ pub(super) fn health_sample(node: &Node) -> HealthSample {
     let is_finishing = node.is_slow_command_computing();
     // A primary that follows another server turns its replicas away while it rewinds or catches up.
     let is_resyncing = node.replication.role_status().is_link_down;
+    let (params, files) = (node.params(), node.persistence.lock().clone());
     HealthSample {
         impairment: node
             .impairment(STALL_THRESHOLD_MS)
@@ -74,7 +76,10 @@ pub(super) fn health_sample(node: &Node) -> HealthSample {
             .cluster
             .as_ref()
             .is_some_and(|cluster| cluster.holds_keys()),
-        lacks_snapshot: (node.persistence.lock()).lacks_required_snapshot(&node.params()),
+        lacks_snapshot: files.lacks_required_snapshot(&params),
+        is_diskless: !params.appendonly && !files.relies_on_snapshots(&params),
+        follows_clean_stop: files.follows_clean_stop,
+        is_harmful: node.is_harmful_successor(),
     }
 }
 

@@ -26,11 +26,18 @@ pub enum PrepareShutdown {
         timeout_ms: u64,
         reply_to: Recipient<ShutdownReady>,
     },
+    /// Tells the peers that this node is about to exit, if it is still a primary.
+    Announce {
+        attempt: u64,
+        /// The end of the replication stream. The node's files hold all writes before it.
+        offset: u64,
+        reply_to: Recipient<ShutdownReady>,
+    },
     /// The shutdown was cancelled, so no reply is needed.
     Cancel,
 }
 
-/// The reply to [`PrepareShutdown`], with the result of the switchover.
+/// The reply to [`PrepareShutdown`], with the result of that step.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct ShutdownReady {

@@ -14,11 +14,13 @@ mod shutdown;
 mod stages;
 pub mod transport;
 
+use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use actix::{Actor, Addr, Arbiter, AsyncContext, Context, Handler, SpawnHandle, System};
 use actix_rt::ArbiterHandle;
+use almandine_cluster::planted::Bug;
 use almandine_engine::execution::loader;
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::ShutdownParams;
@@ -30,6 +32,7 @@ use tracing::{error, info, warn};
 use self::effects::Addresses;
 use self::transport::Transport;
 use super::config::ConfigActor;
+use super::config::clean_stop::{CleanStop, FinalFile};
 use super::config::membership::Membership;
 use super::config::messages::KeyspaceLoaded;
 use super::connection::{self, workers};
@@ -69,6 +72,8 @@ pub struct NodeActor {
     /// The command thread, where replication runs too.
     command_thread: Option<ArbiterHandle>,
     membership: Option<Membership>,
+    /// How the previous process stopped, if it did so cleanly.
+    clean_stop: Option<CleanStop>,
     token_source: Option<token::Source>,
     seed: u64,
     transport: Transport,
@@ -92,6 +97,8 @@ pub struct NodeActor {
     shutdown_deadline: Option<Instant>,
     /// The timer that polls replication during a shutdown.
     shutdown_timer: Option<SpawnHandle>,
+    /// Whether the final snapshot of this shutdown has been saved.
+    has_final_snapshot: bool,
     is_stopping: bool,
 }
 
@@ -109,6 +116,8 @@ impl NodeActor {
         let (router, system) = (addresses.clone(), System::current());
         node.effects
             .install(move |effect| router.dispatch(&system, effect));
+        let clean_stop = membership.as_ref().and_then(|it| it.clean_stop.clone());
+        node.persistence.lock().follows_clean_stop = clean_stop.is_some();
         NodeActor {
             seed: node.seed,
             node,
@@ -121,6 +130,7 @@ impl NodeActor {
             http_thread: None,
             command_thread: None,
             membership,
+            clean_stop,
             token_source,
             transport,
             config: None,
@@ -138,6 +148,7 @@ impl NodeActor {
             shutdown_attempt: 0,
             shutdown_deadline: None,
             shutdown_timer: None,
+            has_final_snapshot: false,
             is_stopping: false,
         }
     }
@@ -248,7 +259,8 @@ impl NodeActor {
         history
     }
 
-    /// Whether the loaded files hold every acknowledged write, barring a power loss. A snapshot alone lacks whatever followed it.
+    /// Whether the loaded files hold every acknowledged write, barring a power loss. Of the snapshots, only the final one of
+    /// a clean stop does.
     fn is_complete(&self, loaded: &loader::Recovered) -> bool {
         let is_current =
             |it: &Manifest| !it.increments.is_empty() && it.coverage == Coverage::Current;
@@ -257,15 +269,38 @@ impl NodeActor {
             .cluster
             .as_ref()
             .is_some_and(|cluster| cluster.is_new);
-        is_new || (loaded.appendonly && loaded.manifest.as_ref().is_some_and(is_current))
+        is_new
+            || (loaded.appendonly && loaded.manifest.as_ref().is_some_and(is_current))
+            || self.is_final_snapshot(loaded)
+    }
+
+    fn is_final_snapshot(&self, loaded: &loader::Recovered) -> bool {
+        // Without a history, the node could not compare its offset with those of its peers.
+        let is_snapshot = loaded.manifest.is_none() && loaded.history.is_some();
+        let is_on_disk = |record: &CleanStop| {
+            FinalFile::snapshot(&self.node.params()).is_ok_and(|it| it == record.file)
+        };
+        is_snapshot
+            && self.clean_stop.as_ref().is_some_and(is_on_disk)
+            && !Bug::DistrustedFinalSnapshot.is_planted()
+    }
+
+    fn use_up_clean_stop(&mut self) -> io::Result<()> {
+        let (Some(record), params) = (self.clean_stop.take(), self.node.params()) else {
+            return Ok(());
+        };
+        if record.maxmemory == params.maxmemory {
+            self.node.restore_inherited_limit(record.inherited_limit);
+        }
+        CleanStop::remove(&params)
     }
 
     /// Restarts the journal at the end of the loaded files and starts `PersistenceActor`.
-    fn start_persistence(&mut self, loaded: loader::Recovered, me: &Addr<Self>) {
+    fn start_persistence(&mut self, loaded: loader::Recovered, is_complete: bool, me: &Addr<Self>) {
         let Some(shard) = self.shard.as_ref() else {
             return;
         };
-        let (history, is_complete) = (self.history_after(&loaded), self.is_complete(&loaded));
+        let history = self.history_after(&loaded);
         self.node.journal.restart(history, loaded.offset);
         if loaded.fingerprint.is_some() || loaded.history.is_some() {
             // The files have a replication ID, recorded or derived from their contents (`fingerprint`). Peers assume
@@ -469,7 +504,15 @@ impl Handler<Recovered> for NodeActor {
     type Result = ();
 
     fn handle(&mut self, Recovered(loaded): Recovered, ctx: &mut Context<Self>) {
+        // The files stay as the last process left them, and so does the record of its stop.
+        if self.is_stopping {
+            return;
+        }
         let is_complete = self.is_complete(&loaded);
+        if let Err(error) = self.use_up_clean_stop() {
+            error!(%error, "Cannot remove the record of the last clean stop; check that dir is writable");
+            return System::current().stop_with_code(1);
+        }
         // Opening the AOF rewrites its manifest without the slots, so they are used only once.
         let (restored, copies) = loaded
             .manifest
@@ -477,7 +520,7 @@ impl Handler<Recovered> for NodeActor {
             .and_then(|_| restored_slots(&self.node))
             .map(|slots| (slots.owned, slots.copies))
             .unzip();
-        self.start_persistence(loaded, &ctx.address());
+        self.start_persistence(loaded, is_complete, &ctx.address());
         self.start_replication(&ctx.address());
         let Some(shard) = self.shard.as_ref() else {
             return;

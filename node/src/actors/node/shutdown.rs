@@ -1,8 +1,8 @@
-//! Graceful shutdown: hands over the primary role, lets replicas catch up, saves a snapshot if needed, flushes the AOF
-//! and stops the threads.
+//! Graceful shutdown: hands over the primary role, lets replicas catch up, saves a snapshot if needed, flushes the AOF,
+//! records and announces the clean stop, and stops the threads.
 //!
 //! ```text
-//!   request ──▶ hand over ──▶ catch up ──▶ save ──▶ stop
+//!   request ──▶ hand over ──▶ catch up ──▶ save ──▶ stop ──▶ announce ──▶ exit
 //!                 └────────────┴── bounded by shutdown-timeout; skipped with NOW or FORCE
 //! ```
 
@@ -18,6 +18,7 @@ use tracing::{error, info, warn};
 
 use super::NodeActor;
 use super::messages::ShutdownRequest;
+use crate::actors::config::clean_stop::{CleanStop, FinalFile};
 use crate::actors::endpoint;
 use crate::actors::failure_detector::messages::{PrepareShutdown, ShutdownReady};
 use crate::actors::persistence::messages::{FinalSave, FinalSaveDone, Finish};
@@ -35,6 +36,8 @@ const CATCH_UP_POLL: Duration = Duration::from_millis(10);
 const REDIRECT_GRACE: Duration = Duration::from_millis(100);
 /// How long a replica waits for its removal from the in-sync set.
 const LEAVE_IN_SYNC_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long to wait for the failure detector to announce the stop. It needs at most half of this.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The options that skip the switchover and the wait for replicas.
 const IMMEDIATE: ShutdownOptions = ShutdownOptions::NOW.union(ShutdownOptions::FORCE);
 
@@ -220,7 +223,7 @@ impl NodeActor {
                 }
                 _ => None,
             };
-            if let Some(shard) = responsive
+            if let Some(shard) = &responsive
                 && shard
                     .send(StoreGraphs)
                     .timeout(GRAPHS_TIMEOUT)
@@ -229,20 +232,71 @@ impl NodeActor {
             {
                 warn!("Exiting before all graph files are up to date");
             }
-            if let Some(persistence) = persistence {
-                let _ = persistence.send(Finish).await;
-            }
+            let is_flushed = match persistence {
+                Some(persistence) => persistence.send(Finish).await.is_ok(),
+                None => false,
+            };
+            is_flushed && responsive.is_some()
         };
-        ctx.spawn(written.into_actor(self).map(|(), me, _| {
-            me.replication = None;
-            me.shard = None;
-            me.persistence = None;
-            for arbiter in me.arbiters.drain(..).rev() {
-                arbiter.stop();
+        ctx.spawn(written.into_actor(self).map(|is_written, me, ctx| {
+            let is_clean = is_written && me.record_clean_stop();
+            let mut requests = me.shutdown_requests.iter();
+            match is_clean && !requests.any(|it| it.options.intersects(IMMEDIATE)) {
+                true => me.announce_stop(ctx),
+                false => me.exit(),
             }
-            info!("Almandine is now ready to exit, bye bye...");
-            System::current().stop_with_code(0);
         }));
+    }
+
+    /// Records the stop of a member whose files have all of its data, and returns whether they do.
+    fn record_clean_stop(&self) -> bool {
+        let (params, files) = (self.node.params(), &self.node.persistence);
+        let cluster = self.node.cluster.as_ref();
+        let Some(cluster) = cluster.filter(|it| it.has_complete_dataset() == Some(true)) else {
+            return false;
+        };
+        // A replica goes on applying writes while it saves.
+        let is_saved = self.has_final_snapshot && files.changes() == files.lock().saved_changes;
+        let file = match files.aof() {
+            Some(aof) if !aof.is_disk_full => Ok(FinalFile::Aof),
+            None if is_saved => FinalFile::snapshot(&params),
+            _ => return false,
+        };
+        let record = file.map(|file| CleanStop {
+            file,
+            maxmemory: params.maxmemory,
+            inherited_limit: self.node.inherited_limit(),
+        });
+        let view = cluster.cluster_view();
+        let written = record.and_then(|it| it.write(&params, view.myself, view.incarnation));
+        if let Err(error) = written {
+            warn!(%error, "Cannot record the clean stop; the next start treats it as a crash");
+        }
+        true
+    }
+
+    /// Lets the peers know that the shard loses nothing by waiting for this node.
+    fn announce_stop(&mut self, ctx: &mut Context<Self>) {
+        let Some(config) = &self.config else {
+            return self.exit();
+        };
+        config.do_send(PrepareShutdown::Announce {
+            attempt: self.shutdown_attempt,
+            offset: self.node.journal.offset(),
+            reply_to: ctx.address().recipient(),
+        });
+        ctx.run_later(ANNOUNCE_TIMEOUT, |me, _| me.exit());
+    }
+
+    fn exit(&mut self) {
+        self.replication = None;
+        self.shard = None;
+        self.persistence = None;
+        for arbiter in self.arbiters.drain(..).rev() {
+            arbiter.stop();
+        }
+        info!("Almandine is now ready to exit, bye bye...");
+        System::current().stop_with_code(0);
     }
 }
 
@@ -267,10 +321,12 @@ impl Handler<ShutdownReady> for NodeActor {
 
     fn handle(&mut self, reply: ShutdownReady, ctx: &mut Context<Self>) {
         let ShutdownReady { attempt, outcome } = reply;
-        if attempt != self.shutdown_attempt || self.is_stopping {
+        if attempt != self.shutdown_attempt {
             return;
         }
         match outcome {
+            ShutdownOutcome::Announced => self.exit(),
+            _ if self.is_stopping => {}
             ShutdownOutcome::NotNeeded => self.drain_endpoint(Self::leave_in_sync, ctx),
             ShutdownOutcome::Replaced(primary) => {
                 info!(primary = %self.node.label(primary), "Handed the shard over to a new primary");
@@ -302,6 +358,7 @@ impl Handler<FinalSaveDone> for NodeActor {
         let options = requests.fold(ShutdownOptions::empty(), |all, request| {
             all.union(request.options)
         });
+        self.has_final_snapshot = is_saved;
         if is_saved {
             self.stop(ctx);
         } else if options.contains(ShutdownOptions::FORCE) {

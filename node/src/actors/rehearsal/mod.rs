@@ -179,6 +179,7 @@ impl Comparisons {
             number,
             defects: Vec::from_iter(members.into_iter().chain(address).chain(site.defects)),
             compared_with: self.peers.compared_with,
+            primary: self.peers.last_report().cloned(),
             has_compared_sites: site.is_compared,
             link_error: site.link_error,
             fence_obstacle: site.fence_obstacle,

@@ -35,6 +35,10 @@ pub(super) struct Peers {
 }
 
 impl Peers {
+    pub(super) fn last_report(&self) -> Option<&Capabilities> {
+        self.primary.as_ref().map(|(_, report)| report)
+    }
+
     pub(super) async fn check(
         &mut self,
         node: &Arc<Node>,

@@ -199,13 +199,14 @@ impl ReplicationActor {
             return;
         }
         self.node.replication.stop_expecting_replicas();
-        // The other site recognizes this data by its history.
-        let is_paired = self
-            .node
-            .cluster
-            .as_ref()
-            .is_some_and(|cluster| cluster.cluster_view().topology.site().is_some());
-        if !params.appendonly && !is_paired {
+        // The other site and absent replicas recognize this data by its history.
+        let view = self.node.cluster.as_ref().map(|it| it.cluster_view());
+        let is_copied = view.is_some_and(|view| {
+            let mut shard = view.shard_id().into_iter();
+            view.topology.site().is_some()
+                || shard.any(|id| view.topology.replicas(id).next().is_some())
+        });
+        if !params.appendonly && !is_copied {
             info!("Freeing the replication backlog: no replica connected within repl-backlog-ttl");
             let id = replication_id(&params, self.node.seed ^ now_ms as u64);
             self.node.journal.disable(id);

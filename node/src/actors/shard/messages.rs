@@ -113,6 +113,11 @@ pub struct Serve {
 #[rtype(result = "()")]
 pub struct AcceptData;
 
+/// Treats the dataset as incomplete, because it comes from a restored disk. Sent by `ConfigActor`.
+#[derive(Debug, Clone, Copy, Message)]
+#[rtype(result = "()")]
+pub struct DistrustData;
+
 /// Queries whether the node has any keys or functions. Sent by `PrimaryLinkActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "bool")]
@@ -133,7 +138,7 @@ pub struct Report(pub Detail);
 #[rtype(result = "Arc<Diagnosis>")]
 pub struct Diagnose;
 
-/// Replies once all earlier messages have been handled. Sent by `NodeActor`.
+/// Replies once all earlier messages have been handled, and their changes counted. Sent by `NodeActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Drain;

@@ -348,5 +348,9 @@ impl Handler<Drain> for ShardActor {
 
     fn handle(&mut self, _: Drain, _: &mut Context<Self>) {
         self.engine.run_queued();
+        let (changes, _) = self
+            .engine
+            .with(|engine| engine.core.keyspace.change_count());
+        self.node.persistence.set_changes(changes);
     }
 }

@@ -15,8 +15,8 @@ use super::ShardActor;
 use super::handle::LocalEngine;
 use super::messages::{
     AcceptData, Acknowledged, AdvanceFailover, CancelFullResync, ChangeRole, ContinueStream,
-    DiscardDataset, DiscardMode, EndFailover, EndStartup, HasData, InstallDataset, NotifyClients,
-    PauseWrites, Preserved, ReplicaError, ResumeWrites, WritesPaused,
+    DiscardDataset, DiscardMode, DistrustData, EndFailover, EndStartup, HasData, InstallDataset,
+    NotifyClients, PauseWrites, Preserved, ReplicaError, ResumeWrites, WritesPaused,
 };
 use crate::actors::pubsub::messages::Published;
 
@@ -87,6 +87,18 @@ impl Handler<HasData> for ShardActor {
 
     fn handle(&mut self, _: HasData, _: &mut Context<Self>) -> bool {
         self.engine.with(|engine| engine.core.has_data()).0
+    }
+}
+
+impl Handler<DistrustData> for ShardActor {
+    type Result = ();
+
+    fn handle(&mut self, _: DistrustData, _: &mut Context<Self>) {
+        // A sync has replaced or continued that data, or is about to.
+        if !self.node.replication.is_linked() && self.deferred_roles.is_none() {
+            self.engine
+                .with(|engine| engine.core.set_dataset_complete(false));
+        }
     }
 }
 

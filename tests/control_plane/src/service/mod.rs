@@ -264,6 +264,8 @@ impl World {
                 runtime.inbox.push_back(paused);
             }
             Effect::ShutdownReady(ShutdownOutcome::Replaced(_)) => self.crash(host, 1_000),
+            // A node that keeps running has cancelled its shutdown.
+            Effect::ShutdownReady(_) => runtime.inbox.push_back(Event::CancelShutdown.into()),
             Effect::Step(step) => {
                 let is_complete = step.stage == Stage::Serving;
                 self.stats.failovers += u64::from(is_complete);

@@ -194,7 +194,9 @@ fn frame_label(mut bytes: &[u8]) -> Option<Sent> {
                 kind.map(|kind| Sent::Bus(format!("Raft message {kind}")))
             }
             Ok(Body::Failover(message)) => match *message {
-                Message::Ping(_) | Message::Pong(_) | Message::Status(_) => None,
+                Message::Ping(_) | Message::Pong(_) | Message::Status(_) | Message::Standing(_) => {
+                    None
+                }
                 other => {
                     let name = format!("{other:?}");
                     name.split('(')

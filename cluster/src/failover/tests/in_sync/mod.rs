@@ -7,7 +7,8 @@ mod readmission;
 
 use super::super::*;
 use super::plan::{ClusterShape, build_topology, node, shard};
-use crate::topology::{AckMode, Applied, InSync};
+use crate::refusal::Refusal;
+use crate::topology::{AckMode, Applied, Change, InSync};
 
 /// A primary (node 0) with two replicas. Proposals are committed only when the test calls `commit`.
 struct Fixture {

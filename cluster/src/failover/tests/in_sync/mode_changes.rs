@@ -3,6 +3,7 @@
 //! `gate_effects` records which replicas the primary's replies wait for, and when pending replies are abandoned.
 
 use super::*;
+use crate::topology::Change;
 
 #[test]
 fn downgrade_requires_reconfiguring_primary() {

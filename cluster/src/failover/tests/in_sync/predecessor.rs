@@ -1,6 +1,7 @@
 //! A replica that is promoted just after it has dropped its keys.
 
 use super::*;
+use crate::topology::Change;
 
 fn promote(fixture: &mut Fixture, number: usize) {
     let promotion = Change::Promote {

@@ -1,6 +1,7 @@
 //! Tests how long a failing replica stays out of the in-sync set.
 
 use super::*;
+use crate::topology::Change;
 
 impl Fixture {
     /// Ticks and commits until the in-sync set is `wanted`. Returns the whole seconds that this took.

@@ -71,7 +71,8 @@ fn set(call: &mut NodeCall<'_>) -> CommandResult {
         require_feature(call, Feature::SearchOptions)?;
         return settings::change(call, "config|set", request.args());
     }
-    config::assign(call, &config::parse_assignments(call, request.args())?)?;
+    let chosen = config::parse_assignments(call, request.args())?;
+    config::assign(call, &chosen, config::Occasion::Request)?;
     call.reply.ok();
     Ok(())
 }

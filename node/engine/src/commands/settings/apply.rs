@@ -49,8 +49,9 @@ pub(crate) fn apply_parameter(
     call: &NodeCall<'_>,
     key: &SettingKey,
     value: &SettingValue,
+    occasion: config::Occasion,
 ) -> CommandResult {
-    config::assign(call, &[assignment(key, value)?])
+    config::assign(call, &[assignment(key, value)?], occasion)
 }
 
 /// Applies users and roles in one step. Returns those that failed, with the reasons.

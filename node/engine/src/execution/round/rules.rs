@@ -185,7 +185,7 @@ impl Engine {
         let replicas = self.core.node.replication.replica_count();
         let are_replicas_close =
             replicas == 0 || self.core.node.journal.readers_within(REPLICA_LAG_MAX) >= replicas;
-        let limit = self.core.params.maxmemory as usize;
+        let limit = self.core.node.memory_limit(&self.core.params) as usize;
         let eviction_max = match limit > 0 && may_evict_in_partitions(&self.core, db, partitions) {
             true => limit / TOLERANCE_DIVISOR,
             false => 0,

@@ -276,7 +276,7 @@ impl Core {
 
 /// Keeps index builds within `maxmemory`, on a replica too. Returns whether they are suspended.
 fn check_memory(core: &mut Core) -> bool {
-    let limit = core.params.maxmemory as usize;
+    let limit = core.node.memory_limit(&core.params) as usize;
     let memory = (limit > 0 && core.registries.has_indexes()).then(|| {
         let policy = core.params.maxmemory_policy;
         let evicts = policy != Policy::NoEviction

@@ -18,6 +18,7 @@ use self::digest::Digests;
 use super::Core;
 use super::own_writes::Writer;
 use crate::clients::session::Session;
+use crate::commands::config::Occasion;
 use crate::commands::{CommandResult, settings};
 
 /// Interval at which failed settings are retried and the digest, a hash by which nodes compare settings, is refreshed.
@@ -33,6 +34,7 @@ pub(super) struct AppliedSettings {
     libraries: Option<Arc<Settings>>,
     failures: BTreeMap<SettingKey, String>,
     checked_ms: i64,
+    occasion: Occasion,
     digests: Digests,
 }
 
@@ -75,6 +77,7 @@ impl AppliedSettings {
             current.get(key).is_some() && (manages_libraries || key.kind != SettingKind::Library)
         });
         self.apply_entries(core, due);
+        self.occasion = Occasion::Request;
     }
 
     /// Applies deferred entries, retries failed ones, and publishes the node's status.
@@ -127,7 +130,7 @@ impl AppliedSettings {
                 SettingKind::Parameter => {
                     let call =
                         core.call(&settings::COMMAND, request.args(), &mut session, &mut out);
-                    settings::apply_parameter(&call, key, value)
+                    settings::apply_parameter(&call, key, value, self.occasion)
                 }
                 SettingKind::Library => apply_library(core, &key.name, value.definition()),
             };

@@ -44,6 +44,8 @@ pub struct State {
     pub saved_until: Option<Instant>,
     /// See [`State::require_snapshot`].
     required_after: Option<Instant>,
+    /// Whether the member's previous process stopped cleanly, with all of its data in its files.
+    pub follows_clean_stop: bool,
     /// Keys loaded from the snapshot at startup, and keys skipped as expired.
     pub loaded: (u64, u64),
     /// The expected size in bytes of a snapshot of the current dataset.
@@ -130,6 +132,7 @@ impl PersistenceStatus {
                 saved_changes: 0,
                 saved_until: None,
                 required_after: None,
+                follows_clean_stop: false,
                 loaded: (0, 0),
                 snapshot_size: 0,
                 loading: None,

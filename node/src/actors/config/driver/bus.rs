@@ -78,7 +78,10 @@ impl ClusterDriver {
             } => {
                 let same_cluster = cluster == self.cluster.bytes();
                 self.record_reached(&address, NodeId::new(peer));
-                let invitation = self.invitation(&address);
+                let invitation = match same_cluster {
+                    true => self.greeting_after_split(NodeId::new(peer), &address),
+                    false => self.invitation(&address),
+                };
                 self.links
                     .met(NodeId::new(peer), same_cluster, &address, invitation);
             }
@@ -109,6 +112,7 @@ impl ClusterDriver {
             status.peer_versions.retain(|&peer, _| self.is_known(peer));
             status.peer_versions.insert(node, version);
         });
+        self.detect(failover::Event::Version { node, version });
         self.handle(Event::Version { node, version });
         let source_ip = connection.remote;
         self.handle(Event::LinkUp { node, source_ip });
@@ -117,6 +121,17 @@ impl ClusterDriver {
 
     /// Publishes the process that the bus has admitted as `peer`. No other may replicate from this node under that ID.
     fn publish_process(&self, peer: NodeId, process: Option<ProcessId>) {
+        let earlier = self
+            .shared()
+            .config
+            .get()
+            .peer_processes
+            .get(&peer)
+            .copied();
+        // A process that starts from a restored disk repeats the sequence numbers of earlier ones.
+        if earlier.is_some() && earlier != process {
+            self.detect(failover::Event::ProcessReplaced { node: peer });
+        }
         self.observe(|status| {
             let processes = &mut status.peer_processes;
             processes.retain(|&node, _| self.is_known(node) && node != peer);
@@ -158,6 +173,8 @@ impl ClusterDriver {
 
     fn receive(&mut self, peer: NodeId, bytes: &[u8]) {
         match self.decode(bytes) {
+            // A node that joined a cluster now would leave it with a voter that is gone.
+            Ok(frame) if frame.cluster != self.cluster && self.node.is_shutting_down() => {}
             Ok(mut frame) if frame.from == peer => {
                 let observed_ip = self.links.address_of(peer);
                 self.count_message(&frame.body, Direction::From);

@@ -71,6 +71,7 @@ impl Clock {
             Message::Ping(_) => drop(self.unanswered.insert(to)),
             Message::Pong(_)
             | Message::Status(_)
+            | Message::Standing(_)
             | Message::GossipRequest(_)
             | Message::Gossip(_) => {}
             _ => self.wake(),
@@ -82,6 +83,7 @@ impl Clock {
             Message::Pong(_) => drop(self.unanswered.remove(&from)),
             Message::Ping(_)
             | Message::Status(_)
+            | Message::Standing(_)
             | Message::GossipRequest(_)
             | Message::Gossip(_) => {}
             _ => self.wake(),

@@ -107,7 +107,7 @@ impl ClusterDriver {
         }
     }
 
-    /// Forwards the start or cancellation of a shutdown to the failure detector.
+    /// Forwards a step of a shutdown to the failure detector.
     pub(in super::super) fn prepare_shutdown(&self, message: PrepareShutdown) {
         self.detector.do_send(message);
     }

@@ -42,8 +42,22 @@ impl ClusterDriver {
         self.machine.needs_sponsor()
             || self.is_in_group()
             || self.is_among_forgotten_nodes()
+            || self.follows_forced_failover()
             || self.links.has_missing_link()
             || awaits.is_some_and(|nodes| !nodes.is_empty())
+    }
+
+    /// Whether this generation was started without a quorum, so that the members that it lacks may serve elsewhere.
+    fn follows_forced_failover(&self) -> bool {
+        self.machine.identity().generation.counter > 1
+    }
+
+    /// Returns a message that shows this generation to a seed that it has removed. If the seed has removed this node too,
+    /// nothing else would bring the two sides together.
+    pub(super) fn greeting_after_split(&self, peer: NodeId, seed: &str) -> Option<Payload> {
+        let seed: SocketAddr = seed.parse().ok()?;
+        (self.follows_forced_failover() && self.machine.topology().member(peer).is_none())
+            .then(|| encode_frame(&self.machine.invitation(seed.ip())))
     }
 
     /// Returns whether a group member should send a MEET message to this address. If no connected member is there, the
@@ -61,6 +75,9 @@ impl ClusterDriver {
     /// Dials the seeds, to join them or to find moved members.
     pub(super) fn meet_seeds(&mut self, seeds: BTreeSet<SocketAddr>) {
         let is_alone = self.machine.needs_sponsor();
+        if self.node.is_shutting_down() {
+            return;
+        }
         for seed in self.driver.bootstrap.seeds.next_dials(seeds, self.myself) {
             if is_alone && !self.driver.bootstrap.may_greet(&self.machine, seed) {
                 continue;

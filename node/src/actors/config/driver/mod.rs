@@ -65,6 +65,7 @@ use crate::actors::failure_detector::inputs;
 use crate::actors::meta_store::MetaStoreActor;
 use crate::actors::meta_store::messages::Commit;
 use crate::actors::shard::ShardActor;
+use crate::actors::shard::messages::DistrustData;
 
 /// The longest that writes are paused while a newly promoted primary waits for its lease.
 const PROMOTION_PAUSE_MS: i64 = 1000;
@@ -87,6 +88,7 @@ pub(super) struct ClusterDriver {
     voter_status: Option<VoterStatus>,
     /// Ticks since this node last knew a Raft leader.
     leaderless_ticks: u32,
+    had_lost_log: bool,
     myself: NodeId,
     cluster: ClusterId,
     /// A shareable copy of the state machine's topology.
@@ -150,6 +152,7 @@ impl ClusterDriver {
             shard: None,
             voter_status: None,
             leaderless_ticks: 0,
+            had_lost_log: false,
             driver,
             outputs: VecDeque::new(),
             missing_seeds: None,
@@ -176,6 +179,9 @@ impl ClusterDriver {
         restored: Option<SlotSet>,
     ) {
         self.shard = Some(shard);
+        if self.had_lost_log {
+            self.tell_shard(DistrustData);
+        }
         match restored {
             Some(slots) => self.start_restore(slots),
             None => self.warn_of_keys_without_slots(),
@@ -248,6 +254,11 @@ impl ClusterDriver {
         self.reconfigure_seeds(&params.cluster_seeds);
         self.publish();
         self.drive(Input::Refresh);
+    }
+
+    /// A shard's mode can differ from the parameter, so an operator's choice counts even if the parameter had that value.
+    pub(super) fn request_ack_mode(&self) {
+        self.detect(DetectorEvent::AckModeSet);
     }
 
     /// Updates the rules for authenticating peers on the bus.
@@ -430,9 +441,21 @@ impl ClusterDriver {
         }
     }
 
+    /// The data files are as old as the log, so they must not count as complete: another member may have much more.
+    fn check_lost_log(&mut self) {
+        if self.machine.has_lost_log() && !std::mem::replace(&mut self.had_lost_log, true) {
+            warn!(
+                "This node's cluster state is older than what it had acknowledged, as after the restore of its disk. It \
+                 joins again as a new member, and quarantines any writes that only it has"
+            );
+            self.tell_shard(DistrustData);
+        }
+    }
+
     /// Propagates a change of the topology, this node's identity or the Raft leader.
     fn on_cluster_change(&mut self) {
         self.clock.wake();
+        self.check_lost_log();
         let identity = self.machine.identity();
         if self.myself != identity.node {
             self.myself = identity.node;

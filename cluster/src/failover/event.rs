@@ -1,0 +1,171 @@
+//! The inputs and outputs of the failover state machine.
+
+use std::collections::BTreeSet;
+
+use super::{
+    Authority, DataState, FailoverRecord, HealthSample, LogView, Message, Position,
+    ReplicationProgress, SeqNo, Settings, ShutdownOutcome, Step,
+};
+use crate::dataset::Lineage;
+use crate::id::{NodeId, ShardId};
+use crate::refusal::Refusal;
+use crate::topology::Change;
+use crate::version::ClusterVersion;
+use crate::view::Verdict;
+
+/// An input of [`Failover`](super::Failover).
+#[derive(Debug, Clone)]
+pub enum Event {
+    /// A timer tick, expected every 25 ms.
+    Tick,
+    /// A tick of an idle node, whose next one may come [`PING_MS`](super::PING_MS) later.
+    LastTickOfCycle,
+    /// The topology, the voters, the leader or another part of the view has changed.
+    LogChanged(LogView),
+    /// A [`crate::frame::Body::Failover`] frame from the same cluster and generation has arrived. A generation is a
+    /// Raft history; forcing a failover without a quorum starts a new one.
+    Received {
+        from: NodeId,
+        message: Message,
+    },
+    /// A bus link to the node was established.
+    LinkUp {
+        node: NodeId,
+    },
+    /// The cluster version that the node has announced on its new link.
+    Version {
+        node: NodeId,
+        version: ClusterVersion,
+    },
+    /// The last bus link to the node has closed.
+    LinkLost {
+        node: NodeId,
+    },
+    /// The node's process has exited: a port that it holds for its lifetime is closed. No more messages from it will
+    /// arrive.
+    ProcessExited {
+        node: NodeId,
+    },
+    /// Another process has taken over the links to this node; what the previous one reported is void.
+    ProcessReplaced {
+        node: NodeId,
+    },
+    /// The state of the local dataset. Sent once the files are loaded, and on every change.
+    DataChanged(DataState),
+    /// The node has dropped its keys to load a file. It counts as loading until the next [`Event::DataChanged`].
+    Reloading,
+    /// See [`Dataset::has_lost_tail`](crate::dataset::Dataset::has_lost_tail). Sent on every change.
+    LostTail(bool),
+    /// A primary's replication progress. Sampled on every tick, after all earlier effects have been applied.
+    ReplicationProgress(ReplicationProgress),
+    /// The node's health indicators, sampled on every tick.
+    Observed(HealthSample),
+    Configure(Settings),
+    /// An operator has set `ack-mode`, possibly to the value that it had. Follows [`Event::Configure`].
+    AckModeSet,
+    /// The `availability-zone` of a node, possibly of this one.
+    Zone(NodeId, String),
+    /// CLUSTER FAILOVER; results in [`Effect::Reply`].
+    RequestSwitchover {
+        client: u64,
+    },
+    /// Like [`Event::RequestSwitchover`], but results in [`Effect::Force`] if the primary is down or fails before it
+    /// hands over.
+    RequestSwitchoverOrForce {
+        client: u64,
+    },
+    /// CLUSTER FAILOVER FORCE or TAKEOVER; results in [`Effect::Force`] or [`Effect::Reply`].
+    Forced {
+        client: u64,
+        is_takeover: bool,
+    },
+    /// CLUSTER FAILOVER ABORT; results in [`Effect::Reply`].
+    Abort {
+        client: u64,
+    },
+    /// The node is shutting down and should hand over to a replica within the timeout; results in
+    /// [`Effect::ShutdownReady`].
+    PrepareShutdown {
+        timeout_ms: u64,
+    },
+    /// The node is about to exit, and its files hold all writes up to this offset; results in [`Effect::ShutdownReady`].
+    AnnounceStop {
+        offset: u64,
+    },
+    /// The shutdown was cancelled. There is no reply.
+    CancelShutdown,
+    /// [`Effect::PauseWrites`] has taken effect: no write is running, and the replication stream ends at `position`.
+    Paused {
+        attempt: SeqNo,
+        position: Position,
+    },
+}
+
+/// An output of [`Failover`](super::Failover); effects are applied in order.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Effect {
+    Send {
+        to: NodeId,
+        message: Message,
+    },
+    /// The failure verdicts of these nodes have changed.
+    Verdicts(Vec<(NodeId, Verdict)>),
+    /// This node's authority to serve as primary has changed. Must take effect before later effects.
+    Authority(Authority),
+    /// Never acknowledge the writes that are pending now; their outcome is unknown.
+    AbandonPendingWrites,
+    /// From now on, acknowledge a write only when all of these replicas have it.
+    AwaitReplicas(BTreeSet<NodeId>),
+    /// These members of the in-sync set (the replicas that must confirm each write) lag and do not count toward
+    /// `min-insync`.
+    Lagging(BTreeSet<NodeId>),
+    /// Propose this change to the Raft log.
+    Propose(Change),
+    /// Propose the removal of this dead member.
+    Remove(NodeId),
+    /// Start no writes before the monotonic time `until_ms`, and send [`Event::Paused`] when the running ones have
+    /// finished.
+    PauseWrites {
+        attempt: SeqNo,
+        until_ms: u64,
+    },
+    /// Resume writes, if this node is still a primary.
+    ResumeWrites,
+    /// Log the progress of a failover.
+    Step(Step),
+    /// Record the latest known failover of a shard.
+    FailoverCompleted {
+        shard: ShardId,
+        last_failover: FailoverRecord,
+    },
+    /// The result of [`Event::PrepareShutdown`] or [`Event::AnnounceStop`].
+    ShutdownReady(ShutdownOutcome),
+    /// Pass a forced failover on to the cluster's `Machine`.
+    Force {
+        client: u64,
+        is_takeover: bool,
+        /// Whether this node has a complete dataset of its shard.
+        is_in_sync: bool,
+    },
+    /// Follows [`Effect::Force`] if this primary's process has exited and its stream has been applied to the end.
+    PrimaryDrained(NodeId),
+    /// The other node of a durable pair promises to acknowledge no write alone if it is promoted at this revision of
+    /// the shard. The promise must be persisted.
+    Retained(NodeId, u64),
+    /// This primary's incomplete data is the best that exists, or an operator has chosen it: mark it as complete.
+    AcceptData,
+    /// The origin of the node's data has changed and must be persisted.
+    Synced(Lineage),
+    /// Follows [`Effect::Verdicts`] for a peer that has become, or stopped being, unreachable.
+    Reachability {
+        node: NodeId,
+        is_silent: bool,
+    },
+    /// A voter has passed on the `availability-zone` of these members.
+    Zones(Vec<(NodeId, String)>),
+    /// Reply to a client's CLUSTER FAILOVER.
+    Reply {
+        client: u64,
+        outcome: Result<(), Refusal>,
+    },
+}

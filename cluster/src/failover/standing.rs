@@ -1,0 +1,214 @@
+//! What a node tells its peers about its restart or its stop. It decides whether a shard waits for an absent member;
+//! see `waiting.rs`.
+//!
+//! A clean stop must lose nothing even if no quorum is left to commit a record of it, so this knowledge is not in the
+//! Raft log. A stopping primary tells every peer that runs. A replica that misses this has stopped too, and its own files
+//! say so at its next start.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Failover, LocalView};
+use crate::id::NodeId;
+use crate::planted::Bug;
+use crate::topology::{CopiesUpdate, Role};
+use crate::version::{ClusterVersion, Feature};
+
+/// A peer's standing expires if no heartbeat repeats it for this long. It outlasts the report that it came with.
+const STANDING_MS: u64 = 500;
+/// Interval between proposals of the same record.
+const PROPOSAL_MS: u64 = 5000;
+
+/// Sent before each heartbeat, unless it is the default.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Standing {
+    /// Set while the sender is a replica that has not been linked since the event.
+    pub(super) gap: Option<Gap>,
+    /// The sender is a replica whose promotion would lose data or fail requests.
+    pub(super) is_harmful: bool,
+    /// The sender is a primary that is about to exit, and its files hold all of its writes.
+    pub(super) stop: Option<Stop>,
+    /// The absent diskless members that the sender, a voter, has seen exit or has not seen since its own start.
+    pub(super) emptied: Vec<NodeId>,
+}
+
+/// Why a replica may lack writes that an absent member has in its files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Gap {
+    /// Its primary has stopped cleanly, and could not hand over to it.
+    PrimaryStopped,
+    /// It has stopped cleanly with all of its data, and restarted.
+    Stopped,
+    /// It has crashed, and restarted from its AOF.
+    Crashed,
+    /// It has restarted from an older snapshot, or without files.
+    LostTail,
+}
+
+/// A primary's clean stop.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Stop {
+    pub(super) incarnation: u64,
+    /// The end of its replication stream.
+    pub(super) offset: u64,
+}
+
+/// The facts behind this node's standing, and the standings of its peers.
+#[derive(Debug, Default)]
+pub(super) struct Standings {
+    peers: BTreeMap<NodeId, (Standing, u64)>,
+    /// The primaries that have stopped cleanly and have not served since.
+    stops: BTreeMap<NodeId, Stop>,
+    /// The peers whose release has no standings, and keeps no record of stale replicas.
+    earlier_releases: BTreeSet<NodeId>,
+    /// Whether this process has replicated from a primary, or served as one.
+    has_been_active: bool,
+    has_lost_tail: bool,
+    next_proposal_at: u64,
+}
+
+impl Standings {
+    pub(super) fn record(&mut self, node: NodeId, standing: Standing, now: u64) {
+        self.stops.extend(standing.stop.map(|stop| (node, stop)));
+        self.peers.insert(node, (standing, now));
+    }
+
+    /// Forgets the stop of a primary that claims its lease in a later process.
+    pub(super) fn record_claim(&mut self, node: NodeId, incarnation: u64) {
+        if (self.stop_of(node)).is_some_and(|stop| stop.incarnation != incarnation) {
+            self.stops.remove(&node);
+        }
+    }
+
+    pub(super) fn record_version(&mut self, node: NodeId, version: ClusterVersion) {
+        match version.supports(Feature::Standing) {
+            true => self.earlier_releases.remove(&node),
+            false => self.earlier_releases.insert(node),
+        };
+    }
+
+    pub(super) fn runs_earlier_release(&self, node: NodeId) -> bool {
+        self.earlier_releases.contains(&node)
+    }
+
+    pub(super) fn record_activity(&mut self) {
+        self.has_been_active = true;
+    }
+
+    pub(super) fn set_lost_tail(&mut self, has_lost_tail: bool) {
+        self.has_lost_tail = has_lost_tail;
+    }
+
+    pub(super) fn stop_of(&self, primary: NodeId) -> Option<Stop> {
+        self.stops.get(&primary).copied()
+    }
+
+    fn remove_expired(&mut self, now: u64, local: &LocalView) {
+        self.peers.retain(|_, (_, at)| now < *at + STANDING_MS);
+        self.earlier_releases
+            .retain(|&node| local.role(node).is_some());
+        self.stops
+            .retain(|&node, _| local.shard_of_primary(node).is_some());
+    }
+}
+
+impl Failover {
+    pub(super) fn standing_of(&self, node: NodeId, now: u64) -> Standing {
+        if node == self.local.id() {
+            return Standing {
+                gap: self.own_gap(),
+                is_harmful: self.health.is_harmful,
+                stop: self.shutdown.stop(),
+                emptied: self.emptied_members(),
+            };
+        }
+        match self.standings.peers.get(&node) {
+            Some((standing, at)) if now < at + STANDING_MS => standing.clone(),
+            _ => Standing::default(),
+        }
+    }
+
+    fn own_gap(&self) -> Option<Gap> {
+        let (standings, data) = (&self.standings, self.local.data()?);
+        let (_, primary) = self.local.shard_and_primary()?;
+        if primary == self.local.id() || data.is_linked {
+            return None;
+        }
+        let has_restarted = self.local.seq().incarnation > 1 && !standings.has_been_active;
+        if !data.is_complete {
+            return (has_restarted && standings.has_lost_tail).then_some(Gap::LostTail);
+        }
+        if self.has_stopped_ahead(primary, data.position.offset, self.health.is_harmful) {
+            return Some(Gap::PrimaryStopped);
+        }
+        let gap = match self.health.follows_clean_stop {
+            true => Gap::Stopped,
+            false => Gap::Crashed,
+        };
+        (has_restarted && !Bug::ForgottenRestart.is_planted()).then_some(gap)
+    }
+
+    fn emptied_members(&self) -> Vec<NodeId> {
+        if !self.local.is_voter(self.local.id()) {
+            return Vec::new();
+        }
+        let mut absent = self.detector.suspects();
+        absent.retain(|&node| self.local.is_diskless(node) && self.detector.may_have_ended(node));
+        absent
+    }
+
+    /// Expires standings, and keeps the log's record of whether this node saves files up to date.
+    pub(super) fn tick_standing(&mut self, now: u64) {
+        self.standings.remove_expired(now, &self.local);
+        let (myself, is_diskless) = (self.local.id(), self.health.is_diskless);
+        if is_diskless == self.local.is_diskless(myself) || now < self.standings.next_proposal_at {
+            return;
+        }
+        let Some(shard) = self.local.role(myself).and_then(Role::shard) else {
+            return;
+        };
+        // The record matters only where a member of the shard can be absent while a quorum remains.
+        let is_needed = self.local.can_lose_voter()
+            && self.local.holds_data(shard)
+            && self.local.replicas(shard).next().is_some();
+        if is_needed && self.local.is_current() && self.reaches_quorum() {
+            self.standings.next_proposal_at = now + PROPOSAL_MS;
+            let update = match is_diskless {
+                true => CopiesUpdate::Diskless(myself),
+                false => CopiesUpdate::SavesFiles(myself),
+            };
+            self.local.propose(update.into_change(shard));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Message;
+    use super::*;
+
+    #[test]
+    fn the_message_of_cluster_version_17_keeps_its_bytes() {
+        let gaps = [
+            Gap::PrimaryStopped,
+            Gap::Stopped,
+            Gap::Crashed,
+            Gap::LostTail,
+        ];
+        let messages = gaps.map(|gap| {
+            Message::Standing(Standing {
+                gap: Some(gap),
+                is_harmful: true,
+                stop: Some(Stop {
+                    incarnation: 2,
+                    offset: 300,
+                }),
+                emptied: vec![NodeId::new([1; 20])],
+            })
+        });
+        let golden = include_bytes!("../../../tests/data/golden/standing-17.msgpack");
+        let bytes = rmp_serde::to_vec(&messages).unwrap();
+        assert_eq!(bytes, golden);
+    }
+}

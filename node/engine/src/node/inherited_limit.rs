@@ -1,0 +1,78 @@
+//! The memory limit that a promoted node keeps in place of a `maxmemory` that its data exceeds.
+//!
+//! A replica holds its primary's data whatever its own limit, so its promotion is no reason to evict any of it.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use almandine_catalog::params::Params;
+use tracing::{info, warn};
+
+use super::Node;
+use super::role::RoleMessage;
+
+#[derive(Debug, Default)]
+pub(super) struct InheritedLimit {
+    /// 0 if `maxmemory` applies.
+    bytes: AtomicU64,
+    /// Whether the node has followed a primary since it last was one. A restarted primary has not.
+    has_followed: AtomicBool,
+}
+
+impl InheritedLimit {
+    pub(super) fn clear(&self) {
+        self.bytes.store(0, Relaxed);
+    }
+}
+
+impl Node {
+    /// Returns the inherited limit, or 0 if there is none.
+    #[inline]
+    pub fn inherited_limit(&self) -> u64 {
+        self.inherited.bytes.load(Relaxed)
+    }
+
+    /// Returns the usage at which the node evicts keys or refuses writes, or 0 if there is no limit.
+    #[inline]
+    pub fn memory_limit(&self, params: &Params) -> u64 {
+        params.maxmemory.max(self.inherited_limit())
+    }
+
+    /// Keeps the limit of the previous process. Call this once the data is loaded.
+    pub fn restore_inherited_limit(&self, bytes: u64) {
+        self.inherited.bytes.store(bytes, Relaxed);
+    }
+
+    /// Call this before the node takes a role that the cluster has committed.
+    pub(crate) fn inherit_limit(&self, role: &RoleMessage) {
+        match role {
+            RoleMessage::FollowPrimary { .. } => {
+                self.inherited.has_followed.store(true, Relaxed);
+                self.inherited.clear();
+            }
+            RoleMessage::BecomePrimary if self.inherited.has_followed.swap(false, Relaxed) => {
+                let maxmemory = self.params().maxmemory;
+                if maxmemory > 0
+                    && let Some(limit) = (self.capabilities())
+                        .limit_to_inherit(self.rehearsals.latest().primary.as_ref())
+                {
+                    self.inherited.bytes.store(limit, Relaxed);
+                    warn!(
+                        maxmemory,
+                        limit,
+                        "The data of the former primary exceeds maxmemory; keeping a higher limit until maxmemory is set or the data fits"
+                    );
+                }
+            }
+            RoleMessage::BecomePrimary | RoleMessage::StandBy => {}
+        }
+    }
+
+    /// Returns to `maxmemory` once the data fits.
+    pub(crate) fn review_inherited_limit(&self) {
+        if self.inherited_limit() > 0 && self.needed_memory() <= self.params().maxmemory {
+            self.inherited.clear();
+            info!("The data fits into maxmemory again");
+        }
+    }
+}

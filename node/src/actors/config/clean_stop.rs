@@ -1,0 +1,92 @@
+//! The record that a member has stopped cleanly, with all of its data in its files.
+//!
+//! The file `CLUSTER-CONFIG-FILE.stopped` holds one line: the node ID, the number of the start that may rely on the
+//! record, the fingerprint of the final snapshot or the word `aof`, `maxmemory`, and the inherited limit. A release that
+//! does not know the file counts its starts too, so the record expires if one has run in between.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+
+use almandine_catalog::params::Params;
+use almandine_cluster::id::NodeId;
+use almandine_storage::formats::disk::{replace_file, sync_parent};
+
+use super::membership::config_file;
+
+const AOF: &str = "aof";
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct CleanStop {
+    pub(crate) file: FinalFile,
+    pub(crate) maxmemory: u64,
+    /// The limit that the node had in place of `maxmemory`, or 0. Without it, a restart would evict keys.
+    pub(crate) inherited_limit: u64,
+}
+
+/// The file that had all of the node's data at its stop.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum FinalFile {
+    Aof,
+    /// The fingerprint shows whether the file has been replaced since.
+    Snapshot {
+        fingerprint: String,
+    },
+}
+
+impl FinalFile {
+    /// Describes the snapshot that is on disk now.
+    pub(crate) fn snapshot(params: &Params) -> io::Result<FinalFile> {
+        let mut file = File::open(Path::new(&params.dir).join(&params.dbfilename))?;
+        let mut checksum = [0; 8];
+        let length = file.seek(SeekFrom::End(-8))? + 8;
+        file.read_exact(&mut checksum)?;
+        let fingerprint = format!("{length}-{:016x}", u64::from_le_bytes(checksum));
+        Ok(FinalFile::Snapshot { fingerprint })
+    }
+}
+
+impl CleanStop {
+    /// Returns the record that is meant for this start of the node, if any.
+    pub(super) fn read(params: &Params, node: NodeId, start: u64) -> Option<CleanStop> {
+        let line = fs::read_to_string(path(params)).ok()?;
+        let rest = line.strip_prefix(&format!("{node} {start} "))?;
+        let mut words = rest.split_whitespace();
+        let file = match words.next()? {
+            AOF => FinalFile::Aof,
+            fingerprint => FinalFile::Snapshot {
+                fingerprint: fingerprint.to_owned(),
+            },
+        };
+        Some(CleanStop {
+            file,
+            maxmemory: words.next()?.parse().ok()?,
+            inherited_limit: words.next()?.parse().ok()?,
+        })
+    }
+
+    /// Leaves the record for the start that follows the current one, whose number is `start`.
+    pub(crate) fn write(&self, params: &Params, node: NodeId, start: u64) -> io::Result<()> {
+        let file = match &self.file {
+            FinalFile::Aof => AOF,
+            FinalFile::Snapshot { fingerprint } => fingerprint,
+        };
+        let (next, maxmemory, limit) = (start + 1, self.maxmemory, self.inherited_limit);
+        let line = format!("{node} {next} {file} {maxmemory} {limit}\n");
+        replace_file(&path(params), &[line.as_bytes()], 0o666)
+    }
+
+    /// Removes the record durably. The node must do this before it takes a write, or a crash would pass for a clean stop.
+    pub(crate) fn remove(params: &Params) -> io::Result<()> {
+        match fs::remove_file(path(params)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            result => result.and_then(|()| sync_parent(&path(params))),
+        }
+    }
+}
+
+fn path(params: &Params) -> PathBuf {
+    let mut path = config_file(params).into_os_string();
+    path.push(".stopped");
+    path.into()
+}

@@ -1,0 +1,264 @@
+//! Stops, returns and promotions keep the data. `almandine-simulator contract` checks the bounds of these promises.
+
+use std::process::Command;
+
+use almandine_tests::cluster::{Cluster, ClusterMode, Plan, Port};
+use almandine_tests::process::{Directory, LinkFault, Tool};
+use almandine_tests::resp::{Value, info_field};
+
+use crate::groups::fixture::{
+    group, sole_primary, wait_for_link, wait_for_reply, wait_until_healthy, with_witness,
+};
+
+const SNAPSHOTS: [&str; 2] = ["--save", "3600 1"];
+const AOF: [&str; 2] = ["--appendonly", "yes"];
+const SESSIONS: i64 = 6000;
+/// The limit of a node that has room for the sessions.
+const ROOMY: [&str; 6] = [
+    "--maxmemory",
+    "100mb",
+    "--maxmemory-policy",
+    "volatile-lru",
+    "--repl-backlog-size",
+    "1mb",
+];
+
+fn stop(group: &mut Cluster, node: usize) {
+    group.allow_warning("the shard is left without a primary");
+    group.signal(node, libc::SIGTERM);
+    assert_eq!(group.wait_for_exit(node), Some(0), "{}", group.logs());
+}
+
+fn field(group: &Cluster, node: usize, name: &str) -> String {
+    let info = group.call(node, "INFO").text().unwrap_or_default();
+    info_field(&info, name).unwrap_or_default().to_owned()
+}
+
+fn tool(group: &Cluster, node: usize, words: &[&str]) -> String {
+    let address = group.host_port(node);
+    let output = Tool::almandine()
+        .args(words)
+        .args(["-n", &address])
+        .run(b"");
+    output.out + &output.err
+}
+
+#[test]
+fn a_cleanly_restarted_primary_serves_from_its_snapshot_while_its_replica_is_away() {
+    let never = ["--cluster-return-timeout", "0"];
+    let mut group = with_witness(&[SNAPSHOTS, never].concat(), &[]);
+    wait_for_link(&group, 1, 0);
+    stop(&mut group, 1);
+    wait_for_reply(&group, 0, "SET second 2", &Value::ok());
+    stop(&mut group, 0);
+    group.restart(0).expect("the server starts");
+    wait_for_reply(&group, 0, "SET second 3 XX", &Value::ok());
+
+    // The record of that stop must not vouch for the snapshot after a crash.
+    group.allow_warning("The shard waits");
+    group.kill(0);
+    group.restart(0).expect("the server starts");
+    group.wait("the wait for the replica", |it| {
+        it.logs().contains("restarted without its latest writes")
+    });
+    assert_eq!(sole_primary(&group), None);
+    group.call_ok(0, "CONFIG SET cluster-return-timeout 100");
+    wait_for_reply(&group, 0, "SET second 4 XX", &Value::ok());
+}
+
+/// Stores sessions on the primary, and makes `small` unfit for them.
+fn outgrow(group: &mut Cluster, primary: usize, small: usize) {
+    group.allow_warning("exceeds maxmemory");
+    let fill =
+        "for i = 1, ARGV[1] do redis.call('SET', 's' .. i, string.rep('x', 1000), 'EX', 86400) end";
+    let request = ["EVAL", fill, "0", &SESSIONS.to_string()];
+    let reply = group.client(primary).call(&request).expect("a reply");
+    assert!(!reply.is_error(), "{reply:?}");
+    wait_for_reply(
+        group,
+        small,
+        &format!("EXISTS s{SESSIONS}"),
+        &Value::Integer(1),
+    );
+    group.call_ok(small, "CONFIG SET maxmemory 6mb");
+    group.wait("the defect", |it| {
+        tool(it, primary, &["status"]).contains("smaller maxmemory")
+    });
+}
+
+#[track_caller]
+fn assert_has_all_sessions(group: &Cluster, primary: usize) {
+    wait_for_reply(group, primary, "SET first 2", &Value::ok());
+    assert_eq!(group.call(primary, "DBSIZE"), Value::Integer(SESSIONS + 1));
+}
+
+#[test]
+fn a_stopping_primary_keeps_its_role_if_the_replica_would_evict() {
+    let mut group = with_witness(&[&ROOMY[..], &SNAPSHOTS].concat(), &[]);
+    outgrow(&mut group, 0, 1);
+    stop(&mut group, 0);
+    group.restart(0).expect("the server starts");
+    assert_has_all_sessions(&group, 0);
+}
+
+#[test]
+fn a_promoted_replica_evicts_nothing_until_its_limit_is_set() {
+    let mut group = with_witness(&[&ROOMY[..], &SNAPSHOTS].concat(), &[]);
+    outgrow(&mut group, 0, 1);
+    group.kill(0);
+    assert_has_all_sessions(&group, 1);
+    stop(&mut group, 1);
+    group.add_args(1, &["--maxmemory", "6mb"]);
+    group.restart(1).expect("the server starts");
+    assert_has_all_sessions(&group, 1);
+    let status = tool(&group, 1, &["status"]);
+    assert!(status.contains("a higher limit has applied"), "{status}");
+
+    group.call_ok(1, "CONFIG SET maxmemory 6mb");
+    assert_eq!(field(&group, 1, "maxmemory_inherited"), "0");
+    group.wait("evictions", |it| field(it, 1, "evicted_keys") != "0");
+}
+
+#[test]
+fn in_durable_mode_a_fit_replica_is_preferred_to_one_with_an_unconfirmed_write() {
+    let durable = ["--ack-mode", "durable", "--isr-timeout", "60000"];
+    let plan = Plan::new().mode(ClusterMode::Group).proxies();
+    let mut group = plan.args(&ROOMY).args(&durable).start(3);
+    (1..3).for_each(|node| group.meet(node, 0));
+    let primary = wait_until_healthy(&group);
+    group.wait("the in-sync set", |it| {
+        it.group_field(primary, "insync_replicas") == "2"
+    });
+    let (fit, small) = ((primary + 1) % 3, (primary + 2) % 3);
+    outgrow(&mut group, primary, small);
+    group.block_between([primary, fit], Port::Client, LinkFault::Silent);
+    let mut client = group.client(primary);
+    client.send(&["SET", "first", "1"]).expect("a connection");
+    wait_for_reply(&group, small, "EXISTS first", &Value::Integer(1));
+    group.kill(primary);
+    assert_has_all_sessions(&group, fit);
+}
+
+#[test]
+fn the_side_that_has_removed_a_forced_node_yields_to_it_and_quarantines_its_writes() {
+    let plan = Plan::new().mode(ClusterMode::Group).proxies().args(&AOF);
+    let mut group = plan.start(4);
+    (1..4).for_each(|node| group.meet(node, 0));
+    group.wait("all members", |it| {
+        (0..4).all(|node| it.members(node).len() == 4) && sole_primary(it).is_some()
+    });
+    let old = sole_primary(&group).expect("a primary");
+    let forced = (old + 1) % 4;
+    wait_for_reply(&group, old, "SET k before", &Value::ok());
+    wait_for_reply(&group, forced, "GET k", &Value::bulk("before"));
+    for warning in ["No quorum", "Quarantined", "generation"] {
+        group.allow_warning(warning);
+    }
+    group.isolate(forced, LinkFault::Closed);
+    let forget = format!("CLUSTER FORGET {}", group.id(forced));
+    wait_for_reply(&group, old, &forget, &Value::ok());
+    wait_for_reply(&group, forced, "CLUSTER FAILOVER TAKEOVER", &Value::ok());
+    wait_for_reply(&group, forced, "SET k forced", &Value::ok());
+    wait_for_reply(&group, old, "SET k majority", &Value::ok());
+    group.heal();
+    for node in 0..4 {
+        wait_for_reply(&group, node, "GET k", &Value::bulk("forced"));
+    }
+    let files = group.call(old, "CLUSTER QUARANTINE LIST").elements();
+    assert_eq!(files.map(|it| it.len()), Some(1));
+}
+
+#[test]
+fn remove_leaves_one_member_although_the_other_has_it_as_a_seed() {
+    let plan = Plan::new().mode(ClusterMode::Group).args(&SNAPSHOTS);
+    let mut group = plan.start_seeded(2);
+    let primary = wait_until_healthy(&group);
+    let replica = 1 - primary;
+    // The final snapshot then outlasts several rounds of dialling the seeds.
+    let fill = "for i = 1, 50000 do redis.call('SET', i, i) end";
+    group
+        .client(primary)
+        .call(&["EVAL", fill, "0"])
+        .expect("a reply");
+    wait_for_reply(&group, replica, "DBSIZE", &Value::Integer(50_000));
+    let output = tool(
+        &group,
+        primary,
+        &["remove", &group.host_port(replica), "--yes"],
+    );
+    assert_eq!(group.wait_for_exit(replica), Some(0), "{output}");
+    assert_eq!(group.group_field(primary, "group_nodes"), "1", "{output}");
+    wait_for_reply(&group, primary, "SET k v", &Value::ok());
+}
+
+fn copy_files(from: &Directory, to: &Directory) {
+    let mut copy = Command::new("cp");
+    let status = copy
+        .arg("-a")
+        .arg(from.path("."))
+        .arg(to.path("."))
+        .status();
+    assert!(status.expect("cp runs").success());
+}
+
+#[test]
+fn a_node_from_an_older_disk_rejoins_by_itself() {
+    let (mut group, primary) = group(3, &AOF);
+    group.allow_warning("as after the restore of its disk");
+    let restored = (primary + 1) % 3;
+    let disk = Directory::new();
+    group.kill(restored);
+    copy_files(group.dir(restored), &disk);
+    group.restart(restored).expect("the server starts");
+    wait_until_healthy(&group);
+    // A switchover adds entries to the Raft log, and the node has acknowledged them once it serves.
+    wait_for_reply(&group, restored, "REPLICAOF NO ONE", &Value::ok());
+    wait_for_reply(&group, restored, "SET later 1", &Value::ok());
+    wait_for_link(&group, primary, restored);
+    wait_for_reply(&group, primary, "REPLICAOF NO ONE", &Value::ok());
+    wait_for_link(&group, restored, primary);
+
+    group.kill(restored);
+    group.erase(restored).expect("the files can be removed");
+    copy_files(&disk, group.dir(restored));
+    group.restart(restored).expect("the server starts");
+    wait_for_reply(&group, restored, "GET later", &Value::bulk("1"));
+    wait_until_healthy(&group);
+}
+
+#[test]
+fn ack_mode_async_takes_effect_although_the_parameter_had_that_value() {
+    let (mut group, _) = group(3, &["--appendonly", "yes", "--ack-mode", "durable"]);
+    for node in 0..3 {
+        stop(&mut group, node);
+        group.add_args(node, &["--ack-mode", "async"]);
+        group.restart(node).expect("the server starts");
+        wait_until_healthy(&group);
+    }
+    let primary = wait_until_healthy(&group);
+    assert_eq!(group.group_field(primary, "ack_mode"), "durable");
+    group.call_ok(primary, "CONFIG SET ack-mode async");
+    group.wait("async mode", |it| {
+        it.group_field(primary, "ack_mode") == "async"
+    });
+}
+
+#[test]
+fn a_pair_fails_over_by_force_in_both_directions_in_every_mode_and_persistence() {
+    for mode in ["async", "durable"] {
+        for files in [["--save", ""], SNAPSHOTS, AOF] {
+            let (mut pair, mut primary) = group(2, &[files, ["--ack-mode", mode]].concat());
+            for turn in 1..=3 {
+                let (replica, count) = (1 - primary, Value::bulk(turn.to_string()));
+                wait_for_reply(&pair, primary, &format!("SET k {turn}"), &Value::ok());
+                wait_for_reply(&pair, replica, "GET k", &count);
+                pair.kill(primary);
+                wait_for_reply(&pair, replica, "CLUSTER FAILOVER FORCE", &Value::ok());
+                pair.restart(primary).expect("the server starts");
+                wait_for_link(&pair, primary, replica);
+                assert_eq!(pair.call(primary, "GET k"), count, "{mode} {files:?}");
+                primary = replica;
+            }
+        }
+    }
+}

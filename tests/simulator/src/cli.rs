@@ -10,7 +10,7 @@ use crate::os::forks::{TOTALS, print};
 use crate::programs;
 use crate::trials::{self, Options, Selection, Subject};
 
-const BUGS: [Bug; 14] = [
+const BUGS: [Bug; 19] = [
     Bug::MissingFsync,
     Bug::EarlyPosition,
     Bug::SkippedQuarantine,
@@ -25,6 +25,11 @@ const BUGS: [Bug; 14] = [
     Bug::LeakedPause,
     Bug::UnreadableFrame,
     Bug::ForgottenDatabase,
+    Bug::ForgottenRestart,
+    Bug::IgnoredStaleness,
+    Bug::IgnoredStop,
+    Bug::DistrustedFinalSnapshot,
+    Bug::EndlessWait,
 ];
 
 /// Runs whole nodes on a simulated operating system
@@ -43,6 +48,14 @@ struct Arguments {
 enum Task {
     /// Crash each long operation at each of its steps
     CrashPoints(Selection),
+    /// Check the promises of each mode, in every layout and with every kind of persistence
+    Contract {
+        #[command(flatten)]
+        selection: Selection,
+        /// Seeds for each case, from --seed on
+        #[arg(long, default_value_t = 1)]
+        count: u64,
+    },
     /// Run random faults and operator actions, one schedule for each seed from --seed on
     Schedules {
         #[arg(long, default_value_t = 1)]
@@ -81,6 +94,7 @@ pub(crate) fn run() -> i32 {
     programs::initialise();
     match task {
         Task::CrashPoints(selection) => trials::crash_points(options, &selection),
+        Task::Contract { selection, count } => trials::contract::run(options, &selection, count),
         Task::Schedules {
             count,
             sites,

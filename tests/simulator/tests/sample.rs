@@ -27,6 +27,10 @@ simulations! {
         pass("schedules --promotions --count 1");
     }
 
+    fn a_group_with_a_witness_keeps_the_promises_of_the_defaults() {
+        pass("contract --only planned/witness/snapshots/async,stale/witness/snapshots/async");
+    }
+
     fn seeds_that_once_failed_pass() {
         for line in ONCE_FAILED {
             let (has_passed, output) = simulate(line);

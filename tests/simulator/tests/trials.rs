@@ -2,7 +2,24 @@
 
 mod program;
 
-use program::{pass, simulate, simulations};
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+
+use program::{command, pass, simulations};
+
+/// Returns whether a trial fails with this symptom, and stops the run as soon as one does.
+fn fails_with(line: &str, symptom: &str, output: &mut String) -> bool {
+    let run = command(line).stdout(Stdio::piped()).spawn();
+    let mut run = run.expect("the simulator starts");
+    let mut lines = BufReader::new(run.stdout.take().expect("a pipe")).lines();
+    let is_found = lines.any(|line| {
+        let line = line.expect("the output is text");
+        output.extend([&line, "\n"]);
+        line.starts_with("FAILED") && line.contains(symptom)
+    });
+    run.kill().and_then(|()| run.wait()).expect("the run ends");
+    is_found
+}
 
 simulations! {
     fn the_aof_and_snapshots_survive_every_crash_point() {
@@ -64,6 +81,10 @@ simulations! {
         pass("schedules --count 40 --tier");
     }
 
+    fn each_mode_keeps_its_promises_in_every_layout_and_with_all_files() {
+        pass("contract");
+    }
+
     // `.ci/nightly` runs all points of two sites.
     fn a_switch_of_sites_keeps_one_writable_site_and_every_write() {
         pass("crash-points --only site-switch/group/durable --points primary --every 4");
@@ -98,7 +119,7 @@ simulations! {
             ("ForgottenDatabase", "crash-points --only migration/aof/durable --points last", "must be Present"),
             ("EarlyAcknowledgement", "crash-points --only quarantine/aof/durable --points last", "must be Present"),
             ("IgnoredReceipt", "crash-points --only endpoint-requests/none --points forwarded", "not linearizable"),
-            ("UnreadableFrame", "crash-points --only rolling-cluster/aof/durable --points last", "needs cluster version 10"),
+            ("UnreadableFrame", "crash-points --only rolling-cluster/aof/durable --points last", "frame needs cluster version"),
             ("LeakedPause", "crash-points --only switchover/aof/async", "acknowledge the last write"),
             ("UnleasedEviction", "crash-points --only leaseless-eviction/none/async --points last", "without a lease has evicted"),
             ("UnheldStream", "crash-points --only site-loss-cut-target/cluster/durable --points last", "the promotion has lost"),
@@ -106,15 +127,17 @@ simulations! {
             ("UnrecordedResync", "crash-points --only site-follow-alone/group/durable --points base.rdb", "to converge"),
             ("EarlyYield", "crash-points --only site-switch-slow-stream/group/durable --points last", "must be Present"),
             ("SkippedQuarantine", "crash-points --only site-loss-cut-source/cluster/durable --points last", "in no quarantine file"),
+            ("ForgottenRestart", "contract --only primary-last/witness/aof/async", "writes are lost"),
+            ("IgnoredStaleness", "contract --only stale/witness/none/async", "and the limit is"),
+            ("IgnoredStop", "contract --only ahead/witness/aof/async", "writes are lost"),
+            ("DistrustedFinalSnapshot", "contract --only alone/witness/snapshots/async", "does not serve"),
+            ("EndlessWait", "contract --only outage/witness/snapshots/async", "does not serve"),
         ] {
             // Under one seed, a timer can fire within the few milliseconds in which a crash exposes this bug.
             let seeds = if bug == "UnrecordedResync" { 5 } else { 1 };
-            let mut runs = (0..seeds).map(|seed| simulate(&format!("{line} --plant {bug} --seed {seed}")));
             let mut outputs = String::new();
-            let is_found = runs.any(|(has_passed, output)| {
-                outputs += &output;
-                !has_passed && output.contains(symptom)
-            });
+            let is_found = (0..seeds)
+                .any(|seed| fails_with(&format!("{line} --plant {bug} --seed {seed}"), symptom, &mut outputs));
             assert!(is_found, "{bug}: {outputs}");
         }
     }

@@ -1,6 +1,7 @@
 //! One host's file system. Contents are durable once their file is fsynced, and names once their directory is.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use almandine_storage::Rng;
 use libc::{EEXIST, EIO, ENOENT, ENOSPC, ENOTDIR, ENOTEMPTY};
@@ -31,6 +32,8 @@ pub(crate) enum Condition {
     Failing,
     /// An fsync takes hundreds of milliseconds.
     Slow,
+    /// The next read of a snapshot or an AOF takes this long, as the load of a large file would.
+    SlowToLoad(Duration),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

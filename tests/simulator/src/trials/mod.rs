@@ -14,6 +14,7 @@
 //!   keys.rs, churn.rs            the clients and the promises
 //!   endpoint.rs                  an application that must notice no fault
 //!   pair.rs                      two nodes that lose one another during a switchover
+//!   contract/                    stories that check the promises of each mode, with their bounds
 //!   one_server/                  schedules that compare the endpoint with one server
 //!   sites/                       operations and schedules for an active site and its standby
 //! ```
@@ -21,6 +22,7 @@
 mod addresses;
 mod churn;
 mod clocks;
+pub(crate) mod contract;
 mod databases;
 mod endpoint;
 mod eviction;

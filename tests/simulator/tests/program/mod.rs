@@ -2,12 +2,15 @@
 
 use std::process::Command;
 
+pub(crate) fn command(line: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_almandine-simulator"));
+    command.args(line.split(' '));
+    command
+}
+
 /// Returns whether all trials have passed, and the output.
 pub(crate) fn simulate(line: &str) -> (bool, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_almandine-simulator"))
-        .args(line.split(' '))
-        .output()
-        .expect("the simulator starts");
+    let output = command(line).output().expect("the simulator starts");
     (
         output.status.success(),
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),

@@ -49,6 +49,28 @@ pub(super) fn status(host: HostId, disk: &Disk, id: InodeId) -> libc::stat64 {
     status
 }
 
+pub(super) fn read(fd: Fd, into: &mut [u8]) -> Outcome<usize> {
+    let delay = with_file(fd, |file, disk| {
+        let Condition::SlowToLoad(delay) = disk.condition else {
+            return None;
+        };
+        let path = disk.path_of(file.inode);
+        (path.ends_with(".rdb") || path.ends_with(".aof")).then(|| {
+            disk.condition = Condition::Healthy;
+            delay
+        })
+    })?;
+    if let Some(delay) = delay {
+        kernel::take_time(delay);
+    }
+    with_file(fd, |file, disk| {
+        let contents = &disk.inode(file.inode).live.contents;
+        let count = contents.read(file.position, into);
+        file.position += count;
+        count
+    })
+}
+
 fn sync(fd: Fd) -> Outcome<c_int> {
     let (version, condition) = with_file(fd, |file, disk| {
         (disk.start_sync(file.inode), disk.condition)

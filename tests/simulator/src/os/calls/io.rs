@@ -76,11 +76,7 @@ replace! {
         let into = slice::from_raw_parts_mut(into, length);
         match object(fd)? {
             Object::Socket(_) => sockets::receive(fd, into, 0),
-            Object::File(_) => files::with_file(fd, |file, disk| {
-                let count = disk.inode(file.inode).live.contents.read(file.position, into);
-                file.position += count;
-                count
-            }),
+            Object::File(_) => files::read(fd, into),
             _ => Err(EAGAIN),
         }
     }

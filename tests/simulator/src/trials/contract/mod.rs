@@ -1,0 +1,58 @@
+//! Checks the promises of "What each mode guarantees" against the times that a run records.
+//!
+//! A case such as `crash/witness/snapshots/async` is a story, a layout, a kind of persistence and a mode. Unlike other
+//! trials, a story expects service while some of its faults last.
+
+mod ledger;
+mod stage;
+mod stories;
+
+use almandine_storage::Rng;
+
+use self::stage::{Layout, Stage};
+use self::stories::{STORIES, Story};
+use super::trial::{Done, Mode, Setting};
+use super::{Options, Selection, report, simulate};
+use crate::os;
+use crate::os::forks::{Children, Side};
+
+pub(crate) fn run(options: Options, selection: &Selection, count: u64) {
+    let mut children = Children::default();
+    let settings = || Setting::all().filter(|it| it.mode != Mode::Standalone);
+    let deployments = Layout::ALL.map(|layout| settings().map(move |setting| (layout, setting)));
+    let deployments = Vec::from_iter(deployments.into_iter().flatten());
+    for seed in options.seed..options.seed.saturating_add(count) {
+        for (number, &(layout, setting)) in deployments.iter().enumerate() {
+            let case = |story: &Story| format!("{}/{layout}/{setting}", story.name);
+            let stories = (STORIES.iter())
+                .filter(|story| (story.applies)(layout, setting) && selection.has(&case(story)));
+            let name = |story| format!("contract --seed {seed} --only {}", case(story));
+            let stories = Vec::from_iter(stories.map(|story| (story, name(story))));
+            let is_sampled = (number as u64).wrapping_add(seed) % selection.every == 0;
+            if let Some((_, first)) = stories.first().filter(|_| is_sampled) {
+                // Each deployment makes other choices.
+                let seed = Rng::new(seed).bits().wrapping_add(number as u64);
+                let options = Options { seed, ..options };
+                // The list is not on the simulated heap, so the selection does not change a run.
+                simulate(&mut children, options, first.clone(), move || {
+                    tell_each(Stage::new(layout, setting, options)?, seed, &stories)
+                });
+            }
+        }
+    }
+    children.wait_until(0);
+    selection.report_unused();
+}
+
+/// Runs each story on a copy of the deployment.
+fn tell_each(mut stage: Stage, seed: u64, stories: &[(&Story, String)]) -> Done {
+    for (story, name) in stories {
+        if os::outside(|| report::branch(name.clone())) == Side::Child {
+            os::reseed(seed);
+            let result = (story.run)(&mut stage, &mut Rng::new(!seed));
+            report::finish(result.and_then(|()| stage.finish()));
+        }
+    }
+    // Freeing the list inside the simulation would mix up the two heaps.
+    os::forks::exit(0)
+}

@@ -1,0 +1,305 @@
+//! What happens to a deployment, and what the contract promises for it.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use almandine_storage::Rng;
+
+use super::super::schedule::{choose, send};
+use super::super::trial::{Done, Mode, Persistence, Setting};
+use super::stage::{Layout, RECOVERY, Stage};
+use crate::os::{self, Condition, Survivors};
+
+/// Longer than `shutdown-timeout`, so that a stopping primary cannot wait for its replicas.
+const LONG_LAG: Duration = Duration::from_secs(4);
+/// Longer than `cluster-node-timeout`.
+const PAUSE: Duration = Duration::from_secs(4);
+
+pub(super) struct Story {
+    pub(super) name: &'static str,
+    pub(super) applies: fn(Layout, Setting) -> bool,
+    pub(super) run: fn(&mut Stage, &mut Rng) -> Done,
+}
+
+pub(super) const STORIES: &[Story] = &[
+    Story {
+        name: "planned",
+        applies: |_, setting| has_files(setting),
+        run: restart_in_any_order,
+    },
+    Story {
+        name: "rolling",
+        applies: |_, _| true,
+        run: restart_one_by_one,
+    },
+    Story {
+        name: "primary-last",
+        applies: |_, setting| has_files(setting),
+        run: start_the_primary_last,
+    },
+    Story {
+        name: "ahead",
+        applies: |_, setting| has_files(setting),
+        run: restart_ahead_of_the_replicas,
+    },
+    Story {
+        name: "alone",
+        applies: |layout, setting| layout != Layout::Pair && has_files(setting),
+        run: restart_without_a_replica,
+    },
+    Story {
+        name: "gone",
+        applies: |layout, setting| layout != Layout::Pair && setting.mode == Mode::Async,
+        run: stop_for_good,
+    },
+    Story {
+        name: "crash",
+        applies: |layout, _| layout != Layout::Pair,
+        run: crash_the_primary,
+    },
+    Story {
+        name: "stale",
+        applies: |layout, _| layout != Layout::Pair,
+        run: crash_far_ahead_of_the_replicas,
+    },
+    Story {
+        name: "outage",
+        // After a restart, durable mode needs two AOFs to compare.
+        applies: |layout, setting| match setting.mode {
+            Mode::Durable => layout == Layout::Three && setting.persistence == Persistence::Aof,
+            _ => layout != Layout::Pair,
+        },
+        run: lose_power_and_one_host,
+    },
+];
+
+fn has_files(setting: Setting) -> bool {
+    setting.persistence != Persistence::None
+}
+
+fn shuffled(mut nodes: Vec<usize>, rng: &mut Rng) -> Vec<usize> {
+    for last in (1..nodes.len()).rev() {
+        nodes.swap(last, rng.below(last + 1));
+    }
+    nodes
+}
+
+fn pause_briefly(rng: &mut Rng) {
+    sleep(Duration::from_millis(choose(rng, &[0, 5, 50, 400, 2500])));
+}
+
+/// Stops some nodes and starts them again within the wait. A link may be slow, and a load may outlast the wait.
+fn restart_in_any_order(stage: &mut Stage, rng: &mut Rng) -> Done {
+    for _ in 0..3 {
+        let lag = choose(rng, &[Duration::ZERO, Duration::from_millis(300), LONG_LAG]);
+        stage.delay_stream(lag);
+        pause_briefly(rng);
+        if rng.below(3) == 0 {
+            let replica = choose(rng, &stage.replicas()?);
+            send(stage.host(replica), "CLUSTER FAILOVER".to_owned());
+        }
+        let mut nodes = shuffled(stage.all(), rng);
+        nodes.truncate(1 + rng.below(nodes.len() + 1));
+        for &node in &nodes {
+            stage.stop(node)?;
+            pause_briefly(rng);
+        }
+        let load = match rng.below(6) {
+            0 => stage.wait + RECOVERY,
+            _ => Duration::ZERO,
+        };
+        let slow = stage.host(choose(rng, &nodes));
+        os::note(slow.id, &format!("the next load takes {load:?}"));
+        os::set_disk(slow.id, Condition::SlowToLoad(load));
+        for node in shuffled(nodes, rng) {
+            pause_briefly(rng);
+            stage.start(node);
+        }
+        stage.delay_stream(Duration::ZERO);
+        stage.expect_service(load + lag + RECOVERY)?;
+        stage.expect_no_loss()?;
+        sleep(load);
+        stage.await_replicas()?;
+    }
+    Ok(())
+}
+
+/// A rolling restart needs no files.
+fn restart_one_by_one(stage: &mut Stage, rng: &mut Rng) -> Done {
+    for node in shuffled(stage.all(), rng) {
+        stage.stop(node)?;
+        pause_briefly(rng);
+        stage.start(node);
+        sleep(Duration::from_secs(1));
+        stage.await_replicas()?;
+        stage.expect_no_loss()?;
+    }
+    Ok(())
+}
+
+/// The replicas stop first, and are back first. They are not yet stale, but they cannot know that.
+fn start_the_primary_last(stage: &mut Stage, _: &mut Rng) -> Done {
+    let (primary, replicas) = (stage.primary()?, stage.replicas()?);
+    let mut others = stage.all();
+    others.retain(|it| *it != primary && !replicas.contains(it));
+    replicas.iter().try_for_each(|&it| stage.stop(it))?;
+    sleep(Duration::from_secs(2));
+    stage.stop(primary)?;
+    others.iter().try_for_each(|&it| stage.stop(it))?;
+    replicas
+        .iter()
+        .chain(&others)
+        .for_each(|&it| stage.start(it));
+    sleep(PAUSE);
+    stage.start(primary);
+    stage.expect_service(RECOVERY)?;
+    stage.expect_no_loss()
+}
+
+/// Stops the primary while its replicas lag too much for a switchover, and returns it.
+fn stop_ahead_of_the_replicas(stage: &mut Stage) -> Result<usize, String> {
+    let primary = stage.primary()?;
+    // The replicas never get what is still in flight, because the host is switched off.
+    stage.delay_stream(3 * LONG_LAG);
+    sleep(Duration::from_secs(1));
+    stage.stop(primary)?;
+    os::cut_power(stage.host(primary).id, Survivors::Nothing);
+    stage.delay_stream(Duration::ZERO);
+    Ok(primary)
+}
+
+fn restart_ahead_of_the_replicas(stage: &mut Stage, _: &mut Rng) -> Done {
+    let primary = stop_ahead_of_the_replicas(stage)?;
+    sleep(PAUSE);
+    stage.start(primary);
+    stage.expect_service(RECOVERY)?;
+    stage.expect_no_loss()
+}
+
+/// The wait for a primary that has stopped cleanly has an end.
+fn stop_for_good(stage: &mut Stage, _: &mut Rng) -> Done {
+    stop_ahead_of_the_replicas(stage)?;
+    stage.expect_service(stage.wait + RECOVERY)?;
+    expect_bounded_loss(stage)
+}
+
+/// A replica is away for longer than every timeout, and the primary restarts.
+fn restart_without_a_replica(stage: &mut Stage, rng: &mut Rng) -> Done {
+    let primary = stage.primary()?;
+    stage.stop(choose(rng, &stage.replicas()?))?;
+    sleep(choose(rng, &[PAUSE, stage.wait + PAUSE]));
+    stage.expect_service(RECOVERY)?;
+    stage.stop(primary)?;
+    pause_briefly(rng);
+    stage.start(primary);
+    stage.expect_service(RECOVERY)?;
+    stage.expect_no_loss()
+}
+
+fn crash(stage: &Stage, node: usize, rng: &mut Rng) {
+    match rng.below(2) {
+        0 => stage.host(node).kill(),
+        _ => os::cut_power(stage.host(node).id, Survivors::TornAppends),
+    }
+}
+
+fn expect_bounded_loss(stage: &Stage) -> Done {
+    if stage.setting.mode == Mode::Durable {
+        return stage.expect_no_loss();
+    }
+    let lost = stage.take_loss()?;
+    let span = lost.first().zip(lost.last());
+    match span.map(|(first, last)| last.acknowledged_at - first.acknowledged_at) {
+        Some(span) if span > stage.validity => Err(format!(
+            "the promotion has lost the writes of {span:?}, and the limit is {:?}",
+            stage.validity
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// The primary crashes and stays away, while its replicas lag by any amount.
+fn crash_the_primary(stage: &mut Stage, rng: &mut Rng) -> Done {
+    let lag = stage.validity * choose(rng, &[0, 20, 50, 80, 90, 105]) / 100;
+    crash_with_lag(stage, lag, rng)
+}
+
+fn crash_far_ahead_of_the_replicas(stage: &mut Stage, rng: &mut Rng) -> Done {
+    let lag = stage.validity * choose(rng, &[130, 200]) / 100;
+    crash_with_lag(stage, lag, rng)
+}
+
+fn crash_with_lag(stage: &mut Stage, lag: Duration, rng: &mut Rng) -> Done {
+    let primary = stage.primary()?;
+    if !lag.is_zero() {
+        stage.delay_stream(lag + 2 * RECOVERY);
+    }
+    sleep(lag);
+    crash(stage, primary, rng);
+    stage.delay_stream(Duration::ZERO);
+    // The Raft log must remember the stale replicas when all of its voters have restarted.
+    if lag > stage.validity && has_files(stage.setting) && rng.below(2) == 0 {
+        let mut others = stage.all();
+        others.retain(|&it| it != primary);
+        others.iter().try_for_each(|&it| stage.stop(it))?;
+        others.iter().for_each(|&it| stage.start(it));
+    }
+    let is_permitted = match stage.setting.mode {
+        Mode::Durable => lag.is_zero(),
+        _ => lag <= stage.validity / 2,
+    };
+    if is_permitted {
+        stage.expect_service(RECOVERY)?;
+    } else if !stage.serves_within(stage.wait + RECOVERY) {
+        return return_to_a_shard_that_waits(stage, primary);
+    }
+    expect_bounded_loss(stage)
+}
+
+/// No replica was recent enough. The best copy serves once the primary is back, even if its files are old.
+fn return_to_a_shard_that_waits(stage: &mut Stage, primary: usize) -> Done {
+    stage.start(primary);
+    let has_aof = stage.setting.persistence == Persistence::Aof;
+    if stage.setting.mode == Mode::Durable && !has_aof {
+        // Acknowledged writes are gone, and only an operator may accept that.
+        if stage.serves_within(RECOVERY) {
+            return stage.expect_no_loss();
+        }
+        send(stage.host(primary), "CLUSTER FAILOVER TAKEOVER".to_owned());
+    }
+    stage.expect_service(RECOVERY)?;
+    match has_aof {
+        true => expect_bounded_loss(stage),
+        false => stage.take_loss().map(drop),
+    }
+}
+
+/// All hosts lose power, and one member of the shard stays away.
+fn lose_power_and_one_host(stage: &mut Stage, rng: &mut Rng) -> Done {
+    let saved_at = Instant::now();
+    stage.await_replicas()?;
+    stage.save()?;
+    pause_briefly(rng);
+    let away = choose(rng, &stage.members());
+    for node in stage.all() {
+        os::cut_power(stage.host(node).id, Survivors::TornAppends);
+    }
+    for node in shuffled(stage.all(), rng) {
+        if node != away {
+            pause_briefly(rng);
+            stage.start(node);
+        }
+    }
+    stage.expect_service(match stage.setting.persistence {
+        Persistence::None => RECOVERY,
+        _ => stage.wait + RECOVERY,
+    })?;
+    if stage.setting.mode == Mode::Durable {
+        return stage.expect_no_loss();
+    }
+    let lost = stage.take_loss()?;
+    match has_files(stage.setting) && lost.iter().any(|it| it.acknowledged_at < saved_at) {
+        true => Err("a write that every node had saved is lost".to_owned()),
+        false => Ok(()),
+    }
+}

@@ -79,7 +79,8 @@ impl Threads {
         if let Some(thread) = self.all.get_mut(&id) {
             thread.waits_for = Some((signal, deadline));
             thread.is_idle = matches!(signal, Signal::Ready(_) | Signal::Sleep);
-            self.waiting.insert((signal, id));
+            // The shape of this tree depends on real addresses, so it must not take blocks from the simulated heap.
+            super::outside(|| self.waiting.insert((signal, id)));
             self.deadlines.insert((deadline, id));
         }
     }

@@ -62,6 +62,7 @@ pub struct HealthSample {
     pub holds_keys: bool,
     /// Whether the node persists only by snapshots and has yet to save keys that it received from another node.
     pub lacks_snapshot: bool,
+    pub has_aof: bool,
     /// Whether the node has neither an AOF nor save points.
     pub is_diskless: bool,
     /// Whether the node's previous process stopped cleanly, with all of its data in its files.
@@ -85,6 +86,7 @@ pub(super) struct Health {
     pub(super) impairment: Option<Impairment>,
     pub(super) holds_keys: bool,
     pub(super) lacks_snapshot: bool,
+    pub(super) has_aof: bool,
     pub(super) is_diskless: bool,
     pub(super) follows_clean_stop: bool,
     pub(super) is_harmful: bool,
@@ -130,6 +132,7 @@ impl Failover {
     pub(super) fn observe(&mut self, sample: HealthSample, now: u64) {
         self.health.holds_keys = sample.holds_keys;
         self.health.lacks_snapshot = sample.lacks_snapshot;
+        self.health.has_aof = sample.has_aof;
         self.health.is_diskless = sample.is_diskless;
         self.health.follows_clean_stop = sample.follows_clean_stop;
         self.health.is_harmful = sample.is_harmful;

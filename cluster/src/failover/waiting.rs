@@ -194,7 +194,9 @@ impl Failover {
                 is_durable,
             ) {
                 (false, true) => true,
-                (false, false) | (true, true) => is_ahead,
+                (false, false) => is_ahead,
+                // Without an AOF, the loss of the writes since a snapshot is no surprise that an operator must confirm.
+                (true, true) => is_ahead && self.health.has_aof,
                 (true, false) => is_ahead && !self.has_given_up_on(self.local.id(), now),
             }
         };

@@ -66,6 +66,22 @@ fn a_cleanly_restarted_primary_serves_from_its_snapshot_while_its_replica_is_awa
     wait_for_reply(&group, 0, "SET second 4 XX", &Value::ok());
 }
 
+#[test]
+fn a_durable_shard_without_an_aof_does_not_wait_for_a_replica_outside_the_in_sync_set() {
+    let mut group = with_witness(&[SNAPSHOTS, ["--ack-mode", "durable"]].concat(), &[]);
+    group.allow_warning("Quarantined");
+    let has_in_sync = |it: &Cluster, count| it.group_field(0, "insync_replicas") == count;
+    group.wait("the in-sync set", |it| has_in_sync(it, "1"));
+    stop(&mut group, 1);
+    wait_for_reply(&group, 0, "SET second 2", &Value::ok());
+    group.wait("an empty in-sync set", |it| has_in_sync(it, "0"));
+    group.kill(0);
+    for node in [1, 0] {
+        group.restart(node).expect("the server starts");
+    }
+    wait_for_reply(&group, 0, "SET third 3", &Value::ok());
+}
+
 /// Stores sessions on the primary, and makes `small` unfit for them.
 fn outgrow(group: &mut Cluster, primary: usize, small: usize) {
     group.allow_warning("exceeds maxmemory");

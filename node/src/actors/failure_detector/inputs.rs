@@ -77,6 +77,7 @@ pub(super) fn health_sample(node: &Node) -> HealthSample {
             .as_ref()
             .is_some_and(|cluster| cluster.holds_keys()),
         lacks_snapshot: files.lacks_required_snapshot(&params),
+        has_aof: params.appendonly,
         is_diskless: !params.appendonly && !files.relies_on_snapshots(&params),
         follows_clean_stop: files.follows_clean_stop,
         is_harmful: node.is_harmful_successor(),

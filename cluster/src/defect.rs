@@ -46,17 +46,19 @@ pub enum DefectKind {
     Source,
     /// An address that clients are given for the node does not reach it.
     Address,
-    /// The node refuses all tokens, or loses audit records.
+    /// The node refuses all tokens, loses audit records, or has other users than its ACL file.
     Security,
     /// This node of a standby has clients on its endpoint, and the active site has no endpoint.
     Endpoint,
+    /// This replica's clock differs from its primary's, so keys would expire early or late.
+    Clock,
     /// Reported by a later release.
     #[serde(other)]
     Unknown,
 }
 
 impl DefectKind {
-    pub const KNOWN: [DefectKind; 18] = [
+    pub const KNOWN: [DefectKind; 19] = [
         DefectKind::Replication,
         DefectKind::Bus,
         DefectKind::Directory,
@@ -75,6 +77,7 @@ impl DefectKind {
         DefectKind::Address,
         DefectKind::Security,
         DefectKind::Endpoint,
+        DefectKind::Clock,
     ];
 
     /// Returns the name in INFO and in metrics.
@@ -98,6 +101,7 @@ impl DefectKind {
             DefectKind::Address => "address",
             DefectKind::Security => "security",
             DefectKind::Endpoint => "endpoint",
+            DefectKind::Clock => "clock",
             DefectKind::Unknown => "unknown",
         }
     }
@@ -124,10 +128,10 @@ impl DefectKind {
             DefectKind::Certificate => "Replace the files and send SIGHUP; see INFO tls.",
             DefectKind::Indexes => "Wait; INFO search shows the progress.",
             DefectKind::Limits => {
-                "Give all nodes of a shard the same limits and the same tier; CLUSTER SETTINGS can share the limits."
+                "Give all nodes of a shard the same limits and the same tier, for example with `almandine cli --all CONFIG SET NAME VALUE`."
             }
             DefectKind::Users => {
-                "Compare ACL LIST on the two nodes, or share the users with CLUSTER SETTINGS."
+                "Compare ACL LIST and the token-* parameters on the two nodes, or share the users with CLUSTER SETTINGS."
             }
             DefectKind::Parameters => {
                 "Give both nodes the same value; CLUSTER SETTINGS CONFIG SET changes all nodes at once, unless the parameter needs a restart."
@@ -151,9 +155,14 @@ impl DefectKind {
             DefectKind::Address => {
                 "Check the cluster-announce-* parameters and the load balancer. If only clients can reach the address, set cluster-check-client-address no."
             }
-            DefectKind::Security => "The node's log has the cause.",
+            DefectKind::Security => {
+                "If the ACL file has changed, run ACL LOAD on the node. Otherwise its log has the cause."
+            }
             DefectKind::Endpoint => {
                 "Restart the nodes of the active site with an endpoint-port, or run `almandine standby switch`."
+            }
+            DefectKind::Clock => {
+                "Compare TIME on the two nodes, and synchronise the clocks of their hosts."
             }
             DefectKind::Unknown => "Use the newest release of this program for advice.",
         }
@@ -161,10 +170,10 @@ impl DefectKind {
 
     /// Whether a node that has this defect would serve badly as a primary.
     pub fn impairs_reporter(self) -> bool {
-        use DefectKind::{Directory, Disk, Functions, Indexes, Limits, Parameters, Users};
+        use DefectKind::{Clock, Directory, Disk, Functions, Indexes, Limits, Parameters, Users};
         matches!(
             self,
-            Directory | Disk | Functions | Indexes | Limits | Parameters | Users
+            Clock | Directory | Disk | Functions | Indexes | Limits | Parameters | Users
         )
     }
 
@@ -177,6 +186,11 @@ impl DefectKind {
     /// Whether a standby whose primary has this defect would serve badly.
     pub fn impairs_standby(self) -> bool {
         self.impairs_reporter() || self == DefectKind::Address
+    }
+
+    /// Whether a primary that reports this defect at either site has found the standby unfit.
+    pub fn rules_out_standby(self, is_at_standby: bool) -> bool {
+        self == DefectKind::Standby || (is_at_standby && self.impairs_standby())
     }
 }
 

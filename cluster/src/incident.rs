@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::failover::Cause;
 use crate::topology::{SiteCause, SiteRole};
 
+const REMOVAL_MS: u64 = 60_000;
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incident {
     /// Unix time.
@@ -36,6 +38,8 @@ pub enum Event {
         /// `None` for a file of keys.
         commands: Option<u64>,
     },
+    /// The Raft leader has removed a member that stayed down.
+    Removal { node: String },
     /// The process did not run, as on a suspended or overloaded host.
     Pause { node: String, took_ms: u64 },
     /// The role of the whole deployment has changed.
@@ -69,6 +73,10 @@ impl Incident {
                     ..
                 },
             ) => epoch == their_epoch && (self.at_ms == other.at_ms || to == their_to),
+            // The removal is proposed until it is committed, and possibly by several leaders.
+            (Event::Removal { .. }, _) => {
+                self.event == other.event && self.at_ms.abs_diff(other.at_ms) < REMOVAL_MS
+            }
             _ => self == other,
         }
     }
@@ -130,6 +138,7 @@ impl fmt::Display for Event {
                 "User {} at {} requested {} on {}",
                 it.user, it.client, it.command, it.node
             ),
+            Event::Removal { node } => write!(f, "{node} was removed, because it stayed down"),
             Event::Pause { node, took_ms } => write!(
                 f,
                 "{node} did not run for {took_ms} ms: it was suspended, or its host was overloaded"

@@ -40,6 +40,7 @@ pub mod id;
 mod id_generator;
 pub mod incident;
 pub mod machine;
+mod named_fields;
 pub mod nodes_conf;
 pub mod planner;
 pub mod planted;

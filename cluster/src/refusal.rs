@@ -243,7 +243,7 @@ impl fmt::Display for Obstacle {
                 theirs: Some(group),
             } => write!(f, "it belongs to the replication group '{group}'"),
             Obstacle::Keys => f.write_str(
-                "both have keys, and only those of one can stay: restart the node whose keys are not wanted without its data files, or run FLUSHALL on it if it accepts writes",
+                "both have keys, and only those of one can stay. If one has a copy of the other's data, they join by themselves. If they are still apart after a minute, save both, and restart the node whose keys are not wanted without its data files",
             ),
         }
     }

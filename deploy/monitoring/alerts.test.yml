@@ -43,7 +43,7 @@ tests:
           - exp_labels: { severity: critical, job: db }
             exp_annotations:
               summary: No node of db reaches a quorum.
-              description: Restart or reconnect the voters. If they are lost for good, run almandine recover.
+              description: Restart or reconnect the voters. To continue without them, run almandine failover.
               runbook: docs/guides/runbooks/quorum-lost.md
   - interval: 1m
     input_series:
@@ -70,8 +70,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: db, instance: "a" }
             exp_annotations:
-              summary: The shard of a has no primary that can serve.
-              description: Restart the primary, or the replicas that min-insync requires.
+              summary: The shard of a has no primary that accepts writes.
+              description: Run almandine status for the cause and the remedy.
               runbook: docs/guides/runbooks/shard-without-a-primary.md
   - interval: 1m
     input_series:
@@ -155,10 +155,33 @@ tests:
               runbook: docs/guides/runbooks/requests-are-slow.md
   - interval: 1m
     input_series:
-      - { series: 'redis_memory_used_bytes{job="db",instance="a"}', values: 95+0x60 }
-      - { series: 'redis_memory_max_bytes{job="db",instance="a"}', values: 0+0x29 100+0x30 }
-      - { series: 'redis_instance_info{job="db",instance="a",maxmemory_policy="noeviction"}', values: 1+0x60 }
-      - { series: 'almandine_build_info{job="db",instance="a"}', values: 1+0x60 }
+      - { series: 'almandine_replica_lag_seconds{job="db",instance="a"}', values: 0+0x29 25+0x30 }
+    alert_rule_test:
+      - { alertname: AlmandineReplicaBehind, eval_time: 31m, exp_alerts: [] }
+      - alertname: AlmandineReplicaBehind
+        eval_time: 32m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db, instance: "a" }
+            exp_annotations:
+              summary: a reports a replica that is more than 10 seconds behind.
+              description: A failover would lose those writes, or not happen. Check the network, CPU and disk of the replica.
+              runbook: docs/guides/runbooks/replica-behind.md
+  - interval: 1m
+    input_series:
+      - { series: 'almandine_members_missing{job="db",instance="a"}', values: 0+0x29 1+0x30 }
+    alert_rule_test:
+      - { alertname: AlmandineMembersMissing, eval_time: 34m, exp_alerts: [] }
+      - alertname: AlmandineMembersMissing
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db }
+            exp_annotations:
+              summary: db has fewer nodes than it was built with.
+              description: Start the missing nodes or new ones. To keep the smaller size, run almandine remove --missing.
+              runbook: docs/guides/runbooks/node-down.md
+  - interval: 1m
+    input_series:
+      - { series: 'almandine_memory_short{job="db",instance="a"}', values: 0+0x29 1+0x30 }
     alert_rule_test:
       - { alertname: AlmandineMemoryNearLimit, eval_time: 34m, exp_alerts: [] }
       - alertname: AlmandineMemoryNearLimit
@@ -195,7 +218,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: db }
             exp_annotations:
-              summary: The nodes of db have different users, libraries or parameters.
+              summary: The nodes of db have different users or libraries, or cannot apply a setting.
               description: Compare them with CLUSTER SETTINGS.
               runbook: docs/guides/runbooks/settings-differ.md
   - interval: 1m
@@ -276,16 +299,12 @@ tests:
               runbook: docs/guides/runbooks/memory-full.md
   - interval: 1m
     input_series:
-      - { series: 'redis_memory_used_bytes{job="db",instance="a"}', values: 100+0x60 }
-      - { series: 'redis_memory_max_bytes{job="db",instance="a"}', values: 100+0x60 }
       - { series: 'redis_instance_info{job="db",instance="a",maxmemory_policy="noeviction"}', values: 1+0x60 }
       - { series: 'almandine_build_info{job="db",instance="a"}', values: 1+0x60 }
-      - { series: 'almandine_tier_exhausted{job="db",instance="a"}', values: 0+0x60 }
       - { series: 'almandine_tier_used_bytes{job="db",instance="a"}', values: 50+0x29 95+0x30 }
       - { series: 'almandine_tier_capacity_bytes{job="db",instance="a"}', values: 100+0x60 }
       - { series: 'almandine_tier_errors_total{job="db",instance="a"}', values: 0+0x29 1+0x30 }
     alert_rule_test:
-      - { alertname: AlmandineMemoryNearLimit, eval_time: 35m, exp_alerts: [] }
       - { alertname: AlmandineTierNearLimit, eval_time: 34m, exp_alerts: [] }
       - { alertname: AlmandineTierFailing, eval_time: 29m, exp_alerts: [] }
       - alertname: AlmandineTierNearLimit

@@ -37,13 +37,18 @@ groups:
           summary: "No node of {{ $labels.job }} can be scraped."
           description: Check the hosts and the network.
           runbook: docs/guides/runbooks/node-down.md
+      # The primary of a pair can accept writes without a quorum.
       - alert: AlmandineQuorumLost
-        expr: max by (namespace, job) (almandine_quorum_reachable) == 0
+        expr: |
+          max by (namespace, job) (almandine_quorum_reachable) == 0
+            unless on (namespace, job) (almandine_acting_primary == 1
+              and on (namespace, job, instance) almandine_shard_serving == 1
+              unless on (namespace, job, instance) redis_cluster_slots_ok < 16384)
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "No node of {{ $labels.job }} reaches a quorum."
-          description: Restart or reconnect the voters. If they are lost for good, run almandine recover.
+          description: Restart or reconnect the voters. To continue without them, run almandine failover.
           runbook: docs/guides/runbooks/quorum-lost.md
       - alert: AlmandineSlotsDown
         expr: |
@@ -55,13 +60,19 @@ groups:
           summary: "Some slots of {{ $labels.job }} are not served."
           description: Run almandine status to find the shard, and restart its nodes.
           runbook: docs/guides/runbooks/shard-without-a-primary.md
+      # A replica that has lost contact does not count while its primary reports that it serves.
       - alert: AlmandineShardNotServing
-        expr: almandine_shard_serving == 0 and almandine_quorum_reachable == 1
+        expr: |
+          almandine_shard_serving == 0
+            unless almandine_quorum_reachable == 0
+            unless on (namespace, job, instance) (almandine_acting_primary == 0
+              and on (namespace, job, shard) (almandine_acting_primary == 1
+                and on (namespace, job, instance) almandine_shard_serving == 1))
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "The shard of {{ $labels.instance }} has no primary that can serve."
-          description: Restart the primary, or the replicas that min-insync requires.
+          summary: "The shard of {{ $labels.instance }} has no primary that accepts writes."
+          description: Run almandine status for the cause and the remedy.
           runbook: docs/guides/runbooks/shard-without-a-primary.md
       - alert: AlmandineTwoPrimaries
         expr: sum by (namespace, job, shard) (almandine_acting_primary) > 1
@@ -127,9 +138,10 @@ groups:
           summary: "{{ $labels.address }} is unreachable for its peers."
           description: Restart or reconnect the node. If it is lost for good, run almandine remove.
           runbook: docs/guides/runbooks/node-down.md
+      # A witness has no link, and reports the port 0.
       - alert: AlmandineReplicaLinkDown
         expr: |
-          redis_master_link_up == 0 and on (job, instance) almandine_build_info
+          redis_master_link_up{master_port!="0"} == 0 and on (job, instance) almandine_build_info
             unless on (job, instance) almandine_site_link
         for: 5m
         labels: { severity: warning }
@@ -152,6 +164,22 @@ groups:
           summary: "{{ $labels.address }} is more than 64 MB behind its primary."
           description: Check the network, CPU and disk of the replica.
           runbook: docs/guides/runbooks/replica-behind.md
+      - alert: AlmandineReplicaBehind
+        expr: almandine_replica_lag_seconds > 10
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} reports a replica that is more than 10 seconds behind."
+          description: A failover would lose those writes, or not happen. Check the network, CPU and disk of the replica.
+          runbook: docs/guides/runbooks/replica-behind.md
+      - alert: AlmandineMembersMissing
+        expr: max by (namespace, job) (almandine_members_missing) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has fewer nodes than it was built with."
+          description: Start the missing nodes or new ones. To keep the smaller size, run almandine remove --missing.
+          runbook: docs/guides/runbooks/node-down.md
       - alert: AlmandineFailover
         expr: |
           max by (namespace, job) (increase(almandine_failovers_total{cause=~"automatic|forced|takeover"}[10m])) > 0
@@ -168,12 +196,15 @@ groups:
           summary: "The command thread of {{ $labels.instance }} does not respond."
           description: Look for a slow command, a script or a stalled disk.
           runbook: docs/guides/runbooks/requests-are-slow.md
+      # The second half is for releases before 0.10, which lack the metric.
       - alert: AlmandineMemoryNearLimit
         expr: |
-          redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9
-            and on (job, instance) redis_instance_info{maxmemory_policy="noeviction"}
-            and on (job, instance) almandine_build_info
-            unless on (job, instance) almandine_tier_exhausted == 0
+          almandine_memory_short == 1
+            or (redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9
+              and on (job, instance) redis_instance_info{maxmemory_policy="noeviction"}
+              and on (job, instance) almandine_build_info
+              unless on (job, instance) almandine_tier_exhausted == 0
+              unless on (job, instance) almandine_memory_short)
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -191,7 +222,7 @@ groups:
           description: Raise tier-size, free space on its volume, delete keys or add shards.
           runbook: docs/guides/runbooks/memory-full.md
       - alert: AlmandineTierFailing
-        expr: increase(almandine_tier_errors_total[10m]) > 0
+        expr: increase(almandine_tier_errors_total[10m]) > 0 or almandine_tier_damaged_keys > 0
         labels: { severity: critical }
         annotations:
           summary: "The tier of {{ $labels.instance }} has failed to read or write."
@@ -210,7 +241,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "The nodes of {{ $labels.job }} have different users, libraries or parameters."
+          summary: "The nodes of {{ $labels.job }} have different users or libraries, or cannot apply a setting."
           description: Compare them with CLUSTER SETTINGS.
           runbook: docs/guides/runbooks/settings-differ.md
       - alert: AlmandineBackupMissing

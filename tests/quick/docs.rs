@@ -231,6 +231,7 @@ fn successor_rules(text: &mut String) {
             Successor::AtLeast => "at least as large".to_owned(),
             Successor::Limit => "at least as large, where 0 is the largest".to_owned(),
             Successor::Enabled => "on, if the primary's is".to_owned(),
+            Successor::Includes => "a list with all of the primary's words".to_owned(),
             Successor::Ranked(order) => format!("the same or later in `{}`", order.join("`, `")),
         };
         rules

@@ -242,6 +242,22 @@ fn console_messages_keep_their_fields() {
     let reply = include_bytes!("../data/golden/console-3/reply.json").trim_ascii_end();
     let encoded = summary::Request::decode(request).and_then(|it| it.encode());
     assert_eq!(encoded.expect("a valid request"), request);
-    let encoded = summary::Reply::decode(reply).and_then(|it| it.encode());
-    assert_eq!(encoded.expect("a valid reply"), reply);
+    // Version 17 has added the node's report to the summary.
+    let report = include_bytes!("../data/golden/console-17/reply.json").trim_ascii_end();
+    for golden in [reply, report] {
+        let encoded = summary::Reply::decode(golden).and_then(|it| it.encode());
+        let parse = |bytes: &[u8]| serde_json::from_slice(bytes).expect("valid JSON");
+        assert_has_fields(&parse(&encoded.expect("a valid reply")), &parse(golden));
+    }
+}
+
+fn assert_has_fields(value: &serde_json::Value, golden: &serde_json::Value) {
+    match golden.as_object() {
+        Some(fields) => {
+            for (name, field) in fields {
+                assert_has_fields(&value[name], field);
+            }
+        }
+        None => assert_eq!(value, golden),
+    }
 }

@@ -64,7 +64,7 @@ pub enum Task {
     Verify(verify::Flags),
     /// Copy the keys of a running server or cluster that offers no replication
     Import(Box<import::Flags>),
-    /// Promote a replica without losing writes
+    /// Promote a replica: without loss if the primary runs, and after asking if it does not
     Failover(failover::Flags),
     /// Change the number of shards or replicas
     Scale(layout::ScaleFlags),

@@ -6,6 +6,7 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
+pub(crate) use almandine_cluster::health::list;
 use anyhow::{Result, ensure};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
@@ -85,22 +86,6 @@ pub(crate) fn count(number: impl TryInto<u64>, noun: &str) -> String {
         indicatif::HumanCount(number),
         if number == 1 { "" } else { "s" }
     )
-}
-
-/// Joins the first few items with commas.
-pub(crate) fn list(items: impl IntoIterator<Item = impl Display>) -> String {
-    const SHOWN: usize = 6;
-    let mut items = items.into_iter();
-    let shown = items
-        .by_ref()
-        .take(SHOWN)
-        .map(|item| item.to_string())
-        .collect::<Vec<_>>()
-        .join(", ");
-    match items.count() {
-        0 => shown,
-        rest => format!("{shown} and {rest} more"),
-    }
 }
 
 /// What a progress bar counts.

@@ -29,6 +29,8 @@ pub struct Availability {
     pub is_isolated: bool,
     /// Whether this node is loading, or has no complete dataset of its shard.
     pub lacks_data: bool,
+    /// Whether a primary of this site has found that the standby could not take over.
+    pub has_unfit_standby: bool,
 }
 
 /// The state behind [`Availability`].
@@ -71,6 +73,7 @@ impl Failover {
             is_isolated: self.health.impairment == Some(Impairment::Isolated)
                 && self.in_sync.lacks_min_insync(),
             lacks_data: !self.local.data().is_some_and(|data| data.is_complete),
+            has_unfit_standby: self.knows_of_unfit_standby(),
         }
     }
 

@@ -151,7 +151,7 @@ pub enum Message {
     /// A learner requests the changes of a voter's table after this revision, or all of it.
     GossipRequest(Option<SeqNo>),
     Gossip(Gossip),
-    Standing(Standing),
+    Standing(#[serde(with = "crate::named_fields")] Standing),
 }
 
 impl Message {

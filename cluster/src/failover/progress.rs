@@ -179,7 +179,8 @@ impl FailoverHistory {
         let (Some((before, from)), Some((shard, to))) = (before, after) else {
             return;
         };
-        if before != shard {
+        // A removed replica is left alone in its shard, which is no promotion.
+        if before != shard || local.role(from).is_none() && local.member_count() == Some(1) {
             return;
         }
         let epoch = local.shard(shard).map(|state| state.epoch);

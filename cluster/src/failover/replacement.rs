@@ -1,11 +1,12 @@
 //! The Raft leader gives the role of a dead member to a spare node (a primary without slots or replicas), and removes
 //! members that have been replaced.
 //!
-//! A member is removed only while its shard's primary serves without it, so its data is not needed.
+//! A member is removed only while its shard's primary serves without it, so its data is not needed. A group that shrinks
+//! in this way first records its size, so that the missing member is still reported.
 
 use super::{Effect, Failover, Stage};
 use crate::id::{NodeId, ShardId};
-use crate::topology::{Change, Role, Topology};
+use crate::topology::{Change, CopiesUpdate, GroupSize, Role, Topology};
 use crate::view::Verdict;
 
 /// How long a replica must be failed before a spare at another address replaces it. Longer than a typical restart.
@@ -46,6 +47,10 @@ impl Failover {
         let Some(topology) = self.local.topology().filter(|_| is_due).cloned() else {
             return;
         };
+        if let Some(change) = self.size_to_record(&topology, now) {
+            self.next_replacement_at = now + PAUSE_MS;
+            return self.local.propose(change);
+        }
         let failed: Vec<(NodeId, u64)> = self.detector.failed(now).collect();
         for (node, failed_ms) in failed {
             if let Some((spare, shard)) = self.spare_for(node, failed_ms, now) {
@@ -58,13 +63,51 @@ impl Failover {
                     primary,
                 });
             } else if self.is_replaced(&topology, node, failed_ms, now) {
-                self.local.emit(Effect::Remove(node));
+                match self.shortage_to_record(&topology) {
+                    Some(change) => self.local.propose(change),
+                    None => self.local.emit(Effect::Remove(node)),
+                }
             } else {
                 continue;
             }
             self.next_replacement_at = now + PAUSE_MS;
             return;
         }
+    }
+
+    fn group_size(&self, topology: &Topology) -> Option<(ShardId, GroupSize)> {
+        let is_group = self.local.shard_size() == ShardSize::Group;
+        topology.group_size().filter(|_| is_group)
+    }
+
+    /// A node that joins while another is down may be its replacement, so the size counts only while all members run.
+    fn size_to_record(&self, topology: &Topology, now: u64) -> Option<Change> {
+        let (shard, recorded) = self.group_size(topology)?;
+        let members = topology.members().len();
+        // No timeout makes a group smaller than the minimum, so most groups need no record.
+        let size = GroupSize {
+            members: if members > GROUP_MIN {
+                members as u64
+            } else {
+                0
+            },
+            is_short: false,
+        };
+        let is_still_short = recorded.is_short && (members as u64) < recorded.members;
+        let is_running = |node: &NodeId| self.fresh_report(*node, now).is_some();
+        (size != recorded && !is_still_short && topology.members().keys().all(is_running))
+            .then(|| CopiesUpdate::Size(size).into_change(shard))
+    }
+
+    /// Returns the record that must be committed before one more member is removed.
+    fn shortage_to_record(&self, topology: &Topology) -> Option<Change> {
+        let (shard, recorded) = self.group_size(topology)?;
+        let short = GroupSize {
+            is_short: true,
+            ..recorded
+        };
+        (recorded != short && topology.members().len() as u64 <= recorded.members)
+            .then(|| CopiesUpdate::Size(short).into_change(shard))
     }
 
     /// Returns the newly installed node at the address of `node`. A restarted node does not count, because it may only

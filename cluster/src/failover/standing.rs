@@ -20,8 +20,9 @@ const STANDING_MS: u64 = 500;
 /// Interval between proposals of the same record.
 const PROPOSAL_MS: u64 = 5000;
 
-/// Sent before each heartbeat, unless it is the default.
+/// Sent before each heartbeat, unless it is the default. It has [named fields](crate::named_fields).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Standing {
     /// Set while the sender is a replica that has not been linked since the event.
     pub(super) gap: Option<Gap>,
@@ -31,6 +32,8 @@ pub struct Standing {
     pub(super) stop: Option<Stop>,
     /// The absent diskless members that the sender, a voter, has seen exit or has not seen since its own start.
     pub(super) emptied: Vec<NodeId>,
+    /// The sender is a primary at one of two sites, and has found that its shard at the standby could not take over.
+    pub(super) has_unfit_standby: bool,
 }
 
 /// Why a replica may lack writes that an absent member has in its files.
@@ -121,12 +124,19 @@ impl Failover {
                 is_harmful: self.health.is_harmful,
                 stop: self.shutdown.stop(),
                 emptied: self.emptied_members(),
+                has_unfit_standby: self.health.has_unfit_standby,
             };
         }
         match self.standings.peers.get(&node) {
             Some((standing, at)) if now < at + STANDING_MS => standing.clone(),
             _ => Standing::default(),
         }
+    }
+
+    /// Whether this node, or a peer that sends it heartbeats, has found the standby unfit.
+    pub(super) fn knows_of_unfit_standby(&self) -> bool {
+        let mut peers = self.standings.peers.values();
+        self.health.has_unfit_standby || peers.any(|(it, _)| it.has_unfit_standby)
     }
 
     fn own_gap(&self) -> Option<Gap> {
@@ -205,6 +215,7 @@ mod tests {
                     offset: 300,
                 }),
                 emptied: vec![NodeId::new([1; 20])],
+                has_unfit_standby: true,
             })
         });
         let golden = include_bytes!("../../../tests/data/golden/standing-17.msgpack");

@@ -69,6 +69,8 @@ pub struct HealthSample {
     pub follows_clean_stop: bool,
     /// Whether the node is a replica with a defect that would lose data or fail requests after its promotion.
     pub is_harmful: bool,
+    /// Whether the node is a primary whose shard at the standby could not take over.
+    pub has_unfit_standby: bool,
 }
 
 /// An impaired primary asks a replica to take over.
@@ -90,6 +92,7 @@ pub(super) struct Health {
     pub(super) is_diskless: bool,
     pub(super) follows_clean_stop: bool,
     pub(super) is_harmful: bool,
+    pub(super) has_unfit_standby: bool,
     impaired_ms: u64,
     observed_at: u64,
     /// The write counter at the last contact with a replica.
@@ -136,6 +139,7 @@ impl Failover {
         self.health.is_diskless = sample.is_diskless;
         self.health.follows_clean_stop = sample.follows_clean_stop;
         self.health.is_harmful = sample.is_harmful;
+        self.health.has_unfit_standby = sample.has_unfit_standby;
         if self.local.primary_shard().is_none() {
             (self.health.attempt, self.health.writes_at_contact) = (None, None);
         } else if sample.has_replica_contact {

@@ -1,15 +1,15 @@
 //! Judges the pairing with another site.
 
-use super::text::count;
-use super::{Finding, Health, ListNames, NodeFacts, Subject};
+use serde::{Deserialize, Serialize};
 
-/// A standby that is further behind is reported.
-const LAG_MAX_MS: u64 = 10_000;
+use super::{Finding, Health, LAG_MAX_MS, NodeFacts, count, list};
 
 /// What to do after an aborted switch from Redis or Valkey.
 pub const FENCE_REMEDY: &str = "A node of the source that the standby cannot reach may still refuse writes. If its min-replicas-to-write is 1000000 or more, subtract 1000000 with CONFIG SET.";
 
-/// The pairing, as the node with the most recent Raft state sees it.
+/// The pairing, as one node sees it.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct SiteFacts {
     pub is_standby: bool,
     /// Whether the source is Redis or Valkey.
@@ -28,6 +28,8 @@ pub struct SiteFacts {
 }
 
 /// A primary's link to its counterpart.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct LinkFacts {
     pub state: SiteLink,
     pub problem: Option<String>,
@@ -35,7 +37,8 @@ pub struct LinkFacts {
 }
 
 /// The state of the replication link between two counterparts. The active side sees only `Up`, `Syncing` and `Down`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum SiteLink {
     Up,
     Syncing,
@@ -43,6 +46,9 @@ pub enum SiteLink {
     Held,
     /// The source's history does not continue the standby's data.
     Refused,
+    /// Also stands for a state of a later release.
+    #[default]
+    #[serde(other)]
     Down,
 }
 
@@ -86,14 +92,14 @@ const LINK_RULES: &[Rule] = &[
         health: Health::Degraded,
         text: "the other site is unreachable from",
         remedy: "Check the network and the standby-* parameters of those nodes.",
-        applies: |node| node.vitals.site_error.is_some(),
-        reason: |node| node.vitals.site_error.as_deref(),
+        applies: |node| node.vitals().site_error.is_some(),
+        reason: |node| node.vitals().site_error.as_deref(),
     },
     Rule {
         health: Health::Degraded,
         text: "the link between the sites is down for",
         remedy: "The log of the standby's primary has the reason. If the other site is Almandine, run `almandine status` there too.",
-        applies: |node| has_link(node, SiteLink::Down) && node.vitals.site_error.is_none(),
+        applies: |node| has_link(node, SiteLink::Down) && node.vitals().site_error.is_none(),
         reason: link_problem,
     },
     Rule {
@@ -126,52 +132,46 @@ const LASTING_RULES: &[Rule] = &[
         health: Health::Healthy,
         text: "a switch cannot fence the source of",
         remedy: "Repair that at the source. Otherwise stop its writers yourself, and run `almandine standby promote`.",
-        applies: |node| node.vitals.fence_obstacle.is_some(),
-        reason: |node| node.vitals.fence_obstacle.as_deref(),
+        applies: |node| node.vitals().fence_obstacle.is_some(),
+        reason: |node| node.vitals().fence_obstacle.as_deref(),
     },
 ];
 
 fn has_link(node: &NodeFacts, state: SiteLink) -> bool {
-    node.link.as_ref().is_some_and(|it| it.state == state)
+    node.report
+        .site_link
+        .as_ref()
+        .is_some_and(|it| it.state == state)
 }
 
 fn link_problem(node: &NodeFacts) -> Option<&str> {
-    node.link.as_ref()?.problem.as_deref()
+    node.report.site_link.as_ref()?.problem.as_deref()
 }
 
 impl Rule {
-    fn check(&self, nodes: &[NodeFacts], list: ListNames) -> Option<Finding> {
+    fn check(&self, nodes: &[NodeFacts]) -> Option<Finding> {
         let nodes = Vec::from_iter(nodes.iter().filter(|it| (self.applies)(it)));
         let reason = (self.reason)(nodes.first()?);
-        let names = list(Vec::from_iter(nodes.iter().map(|it| it.name.as_str())));
+        let names = list(nodes.iter().map(|it| &it.name));
         let mut text = format!("{} {names}", self.text);
         text.extend(reason.map(|it| format!(": {it}")));
-        Some(finding(self.health, text, self.remedy))
-    }
-}
-
-fn finding(health: Health, text: String, remedy: &'static str) -> Finding {
-    Finding {
-        health,
-        subject: Subject::Deployment,
-        text,
-        remedy,
+        Some(Finding::new(self.health, text, self.remedy))
     }
 }
 
 /// Returns what keeps the standby from being a current copy.
-pub(super) fn assess(site: &SiteFacts, nodes: &[NodeFacts], list: ListNames) -> Vec<Finding> {
+pub(super) fn assess(site: &SiteFacts, nodes: &[NodeFacts]) -> Vec<Finding> {
     let mut found = Vec::from_iter(unreachable_peer(site));
     // The active site learns the pairs from the standby, so without contact it cannot know of any.
     if site.unpaired_shards > 0 && (site.is_standby || site.peer_error.is_none()) {
         let shards = count(site.unpaired_shards as u64, "shard");
         let text = format!("the standby has no node for {shards}");
         let remedy = "Start spare nodes at the standby.";
-        found.push(finding(Health::Degraded, text, remedy));
+        found.push(Finding::new(Health::Degraded, text, remedy));
     }
-    found.extend(LASTING_RULES.iter().filter_map(|it| it.check(nodes, list)));
+    found.extend(LASTING_RULES.iter().filter_map(|it| it.check(nodes)));
     if site.peer_error.is_none() {
-        found.extend(LINK_RULES.iter().filter_map(|it| it.check(nodes, list)));
+        found.extend(LINK_RULES.iter().filter_map(|it| it.check(nodes)));
         found.extend(high_lag(nodes));
     }
     if site.missing_slots > 0 {
@@ -179,7 +179,7 @@ pub(super) fn assess(site: &SiteFacts, nodes: &[NodeFacts], list: ListNames) -> 
         let text = format!("the standby has no complete copy of {slots}");
         let remedy =
             "Wait for the sync. Until then, a switch is refused and a promotion needs --force.";
-        found.push(finding(Health::Degraded, text, remedy));
+        found.push(Finding::new(Health::Degraded, text, remedy));
     }
     if let Some(reason) = &site.abort_reason {
         let text = format!("the last switch was aborted: {reason}");
@@ -187,7 +187,7 @@ pub(super) fn assess(site: &SiteFacts, nodes: &[NodeFacts], list: ListNames) -> 
             true => FENCE_REMEDY,
             false => "Repair that, and run `almandine standby switch` again.",
         };
-        found.push(finding(Health::Healthy, text, remedy));
+        found.push(Finding::new(Health::Healthy, text, remedy));
     }
     found
 }
@@ -199,7 +199,7 @@ fn unreachable_peer(site: &SiteFacts) -> Option<Finding> {
             "the other site is unreachable, and may still accept writes if it has not learned of the promotion: {error}"
         );
         let remedy = "Keep clients away from it. Check the network and the standby-* parameters of both sites. If it is gone for good, run `almandine standby detach`.";
-        return Some(finding(Health::Degraded, text, remedy));
+        return Some(Finding::new(Health::Degraded, text, remedy));
     }
     let (peer, remedy) = match (site.is_standby, site.epoch) {
         (true, 0) => (
@@ -216,19 +216,20 @@ fn unreachable_peer(site: &SiteFacts) -> Option<Finding> {
         ),
     };
     let text = format!("the {peer} is unreachable: {error}");
-    Some(finding(Health::Degraded, text, remedy))
+    Some(Finding::new(Health::Degraded, text, remedy))
 }
 
 fn high_lag(nodes: &[NodeFacts]) -> Option<Finding> {
     let linked = nodes
         .iter()
         .filter(|it| has_link(it, SiteLink::Up) || has_link(it, SiteLink::Held));
-    let lags = linked.filter_map(|node| Some((node.link.as_ref()?.lag_ms?, &node.name)));
+    let lags =
+        linked.filter_map(|node| Some((node.report.site_link.as_ref()?.lag_ms?, &node.name)));
     let (lag_ms, name) = lags.max_by_key(|(lag_ms, _)| *lag_ms)?;
     (lag_ms > LAG_MAX_MS).then(|| {
         let seconds = lag_ms.div_ceil(1000);
         let text = format!("the standby is {seconds} s behind in the shard of {name}");
         let remedy = "Check the bandwidth between the sites, and the standby's CPU and disks.";
-        finding(Health::Degraded, text, remedy)
+        Finding::new(Health::Degraded, text, remedy)
     })
 }

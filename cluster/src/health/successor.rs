@@ -15,6 +15,11 @@ use crate::defect::{Defect, DefectKind};
 const AT_LIMIT: u64 = 97;
 /// Two nodes with the same data can differ by this much memory, in addition to a tenth of `maxmemory`.
 const MEMORY_NOISE: u64 = 1 << 20;
+/// A limit counts as smaller only if it is this many percent below the primary's. Limits that are a share of each
+/// host's memory differ by less.
+const LIMIT_MARGIN: u64 = 3;
+/// The clocks of two nodes may differ by this much. It exceeds the time that a report can be in transit.
+const CLOCK_MARGIN_MS: u64 = 10_000;
 /// A defect names at most this many users.
 const NAMES_MAX: usize = 5;
 
@@ -50,6 +55,12 @@ pub struct Capabilities {
     /// For the other site: the node is not a primary with its shard's data, so its usage does not show what that needs.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_data: bool,
+    /// The node's Unix time. `None` from releases before 0.10.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub time_ms: Option<i64>,
+    /// How far the node's clock was ahead of the receiver's when this report arrived.
+    #[serde(skip)]
+    pub clock_lead_ms: i64,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +71,9 @@ pub struct Parameter {
     pub is_default: bool,
     /// The numbers that must be at least as large on a successor. Without any, the texts must be equal.
     pub sizes: Vec<u64>,
+    /// The text is a list of words, all of which a successor must have.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_list: bool,
 }
 
 /// The ways in which one user can log in.
@@ -86,8 +100,13 @@ impl Capabilities {
         rmp_serde::to_vec_named(self).expect("encoding to memory cannot fail")
     }
 
-    pub fn decode(bytes: &[u8]) -> Option<Capabilities> {
-        rmp_serde::from_slice(bytes).ok()
+    /// Decodes a report that has arrived at the Unix time `now_ms`.
+    pub fn decode(bytes: &[u8], now_ms: i64) -> Option<Capabilities> {
+        let report: Capabilities = rmp_serde::from_slice(bytes).ok()?;
+        Some(Capabilities {
+            clock_lead_ms: report.time_ms.map_or(0, |it| it.saturating_sub(now_ms)),
+            ..report
+        })
     }
 
     /// Takes this primary to have the libraries and indexes that `candidate` has. It stands in for a current report, which
@@ -152,7 +171,9 @@ impl Capabilities {
 impl Parameter {
     fn is_met_by(&self, other: &Parameter) -> bool {
         let mut sizes = self.sizes.iter().zip(&other.sizes);
+        let is_offered = |word| other.text.split(' ').any(|it| it == word);
         (self.is_default && other.is_default)
+            || (self.is_list && self.text.split_whitespace().all(is_offered))
             || self.text == other.text
             || (!self.sizes.is_empty() && sizes.all(|(needed, offered)| needed <= offered))
     }
@@ -184,6 +205,7 @@ pub fn shortfalls(
         (DefectKind::Limits, pair.memory()),
         (DefectKind::Limits, pair.replicas()),
         (DefectKind::Limits, pair.clients()),
+        (DefectKind::Clock, pair.clock()),
         (DefectKind::Disk, pair.disk()),
         (DefectKind::Users, pair.unapplied()),
         (DefectKind::Users, pair.users()),
@@ -230,16 +252,15 @@ impl Pair<'_> {
         }
         let (_, limit) = candidate.memory;
         // The default size of a tier depends on the free space at startup.
-        let needed = primary
-            .maxmemory()
-            .saturating_add(primary.tier_capacity() / 8 * 7);
+        let similar_limit = primary.maxmemory() / 100 * (100 - LIMIT_MARGIN);
+        let needed = similar_limit.saturating_add(primary.tier_capacity() / 8 * 7);
         let is_smaller = limit.saturating_add(candidate.tier_capacity()) < needed;
         let is_exhausted = candidate.tier.is_none_or(|it| it.is_exhausted);
         let tolerated = match primary.is_full() {
             true => (primary.excess_memory()).saturating_add(limit / 10 + MEMORY_NOISE),
             false => MEMORY_NOISE.saturating_sub(primary.maxmemory() - primary.memory.0),
         };
-        let cause = if limit < primary.maxmemory() && (is_smaller || is_exhausted) {
+        let cause = if limit < similar_limit && (is_smaller || is_exhausted) {
             format!("has a smaller maxmemory than {name}")
         } else if is_smaller && candidate.tier.is_none() {
             format!("lacks the tier of {name}")
@@ -271,6 +292,22 @@ impl Pair<'_> {
         (limit < needed && is_nearly_full((clients, limit))).then(|| {
             let name = self.primary_name();
             format!("has too small a maxclients for the clients of {name}")
+        })
+    }
+
+    /// Expiry times are absolute, so a successor judges them by its own clock.
+    fn clock(&self) -> Option<String> {
+        let lead_ms = (self.candidate.clock_lead_ms).saturating_sub(self.primary.clock_lead_ms);
+        let (relation, effect) = match lead_ms {
+            0.. => ("ahead of", "early"),
+            _ => ("behind", "late"),
+        };
+        let (length_ms, name) = (lead_ms.unsigned_abs(), self.primary_name());
+        let seconds = length_ms.saturating_add(500) / 1000;
+        (length_ms > CLOCK_MARGIN_MS).then(|| {
+            format!(
+                "has a clock that is {seconds} s {relation} {name} and would expire keys {effect}"
+            )
         })
     }
 
@@ -345,7 +382,11 @@ impl Pair<'_> {
                     self.primary_name(),
                     needed.text
                 );
-                Defect::new(DefectKind::Parameters, text)
+                // These decide which clients can log in.
+                match name.starts_with("token-") {
+                    true => Defect::new(DefectKind::Users, text),
+                    false => Defect::new(DefectKind::Parameters, text),
+                }
             })
         })
     }

@@ -50,6 +50,7 @@ fn a_successor_with_space_or_with_the_same_full_cache_is_fit() {
     for (primary, successor) in [
         (node(50, 0, None), node(50, 100, None)),
         (node(100, 100, None), node(103, 100, None)),
+        (node(1000, 1000, None), node(1000, 980, None)),
         (node(3, 1, None), node(3, 1, None)),
         (node(15, 16, None), node(16, 16, None)),
         (node(400, 0, None), node(100, 100, Some((300, 1000)))),
@@ -137,6 +138,45 @@ fn a_password_may_be_missing_only_while_it_is_unused_and_not_the_last() {
 }
 
 #[test]
+fn a_clock_counts_by_its_difference_when_the_report_arrived() {
+    let report = Capabilities {
+        time_ms: Some(5_000_000),
+        ..Capabilities::default()
+    };
+    let at = |now_ms| {
+        let primary = Capabilities::decode(&report.encode(), now_ms).unwrap();
+        shortfall(&primary, &Capabilities::default())
+    };
+    assert_eq!(at(5_009_000), "");
+    assert!(at(8_600_000).contains("3600 s ahead of"));
+    assert!(at(4_940_000).contains("60 s behind"));
+}
+
+#[test]
+fn a_successor_may_trust_more_token_issuers_but_not_fewer() {
+    let with = |text: &str| Capabilities {
+        parameters: BTreeMap::from([(
+            "token-issuer".to_owned(),
+            Parameter {
+                text: text.to_owned(),
+                is_list: true,
+                ..Parameter::default()
+            },
+        )]),
+        ..Capabilities::default()
+    };
+    for (primary, successor, is_fit) in [
+        ("", "a", true),
+        ("a", "b a", true),
+        ("a b", "a", false),
+        ("a", "ab", false),
+    ] {
+        let text = shortfall(&with(primary), &with(successor));
+        assert_eq!(text.is_empty(), is_fit, "{text}");
+    }
+}
+
+#[test]
 fn the_defaults_of_two_releases_match() {
     let with = |text: &str, is_default| Capabilities {
         parameters: BTreeMap::from([(
@@ -144,7 +184,7 @@ fn the_defaults_of_two_releases_match() {
             Parameter {
                 text: text.to_owned(),
                 is_default,
-                sizes: Vec::new(),
+                ..Parameter::default()
             },
         )]),
         ..Capabilities::default()
@@ -162,6 +202,7 @@ fn the_capabilities_of_release_0_8_5_stay_readable() {
                 text: "60".to_owned(),
                 is_default: false,
                 sizes: vec![60],
+                is_list: false,
             },
         )]),
         clients: (3, 100),
@@ -188,5 +229,5 @@ fn the_capabilities_of_release_0_8_5_stay_readable() {
         ..node(10, 20, Some((30, 40)))
     };
     let golden = include_bytes!("../../../tests/data/golden/capabilities-0.8.5.msgpack");
-    assert_eq!(Capabilities::decode(golden), Some(expected));
+    assert_eq!(Capabilities::decode(golden, 0), Some(expected));
 }

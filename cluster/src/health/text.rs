@@ -1,4 +1,17 @@
-//! Quantities in the texts of findings.
+//! Quantities and lists in the texts of findings.
+
+use std::fmt::Display;
+
+/// Joins the first few items with commas.
+pub fn list(items: impl IntoIterator<Item = impl Display>) -> String {
+    const SHOWN: usize = 6;
+    let mut items = items.into_iter();
+    let shown = Vec::from_iter(items.by_ref().take(SHOWN).map(|it| it.to_string())).join(", ");
+    match items.count() {
+        0 => shown,
+        rest => format!("{shown} and {rest} more"),
+    }
+}
 
 /// Formats a count of a noun that has a regular plural, such as `1,024 slots`.
 pub fn count(number: u64, noun: &str) -> String {

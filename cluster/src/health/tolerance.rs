@@ -5,15 +5,8 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::{Copies, Facts, Redundancy, State, count};
+use super::{Copies, Facts, Mode, Redundancy, State, count};
 use crate::defect::DefectKind;
-
-/// Where a node runs.
-#[derive(Debug, Clone, Copy)]
-pub struct Place<'a> {
-    pub host: &'a str,
-    pub zone: Option<&'a str>,
-}
 
 #[derive(Debug, Serialize)]
 pub struct Tolerance {
@@ -30,11 +23,11 @@ pub struct Tolerance {
 }
 
 impl Tolerance {
-    /// All three arguments number the nodes in the same way.
-    pub fn of(facts: &Facts, redundancy: &Redundancy, places: &[Place<'_>]) -> Tolerance {
+    /// `redundancy` is that of `facts`.
+    pub fn of(facts: &Facts, redundancy: &Redundancy) -> Tolerance {
         let (nodes, limit) = node_limit(facts, redundancy);
-        let hosts = Vec::from_iter(places.iter().map(|it| Some(it.host)));
-        let zones = Vec::from_iter(places.iter().map(|it| it.zone));
+        let hosts = Vec::from_iter(facts.nodes.iter().map(|it| Some(it.host())));
+        let zones = Vec::from_iter(facts.nodes.iter().map(|it| it.zone.as_deref()));
         let survives = |domains| nodes > 0 && survives_any(redundancy, domains);
         Tolerance {
             nodes,
@@ -44,30 +37,26 @@ impl Tolerance {
             durable: redundancy.shards.iter().map(|it| it.is_durable).min() == Some(true),
         }
     }
-
-    /// Tolerates no failure, for a `reason` that the facts do not show.
-    #[must_use]
-    pub fn ruled_out(self, reason: &str) -> Tolerance {
-        Tolerance {
-            nodes: 0,
-            limit: reason.to_owned(),
-            host: false,
-            zone: self.zone.map(|_| false),
-            ..self
-        }
-    }
 }
 
 fn node_limit(facts: &Facts, redundancy: &Redundancy) -> (usize, String) {
-    // A failover may choose any replica, and cannot know about all defects.
+    if facts.mode == Mode::Standalone {
+        let reason = "standalone nodes do not fail over automatically";
+        return (0, reason.to_owned());
+    }
+    if facts.rival_primaries().is_some() {
+        return (0, "the deployment has split".to_owned());
+    }
+    // An automatic failover prefers the replica with the most data, and cannot know about all defects.
     let mut successors = redundancy.shards.iter().flat_map(|it| &it.successors);
     if let Some(reason) = successors.find_map(|&it| facts.unfitness(it)) {
-        return (0, reason);
+        let harm = "a failover would still happen, but could promote an unfit replica";
+        return (0, format!("{harm}: {reason}"));
     }
     // Two nodes without heartbeats may be all that is left of a quorum, and clients need a working address.
-    let fatal = [DefectKind::Bus, DefectKind::Address];
-    if let Some((at, defect)) = facts.defects().find(|(_, it)| fatal.contains(&it.kind)) {
-        return (0, format!("{} {}", facts.nodes[at].name, defect.text));
+    let fatal = facts.describe_defects(&[DefectKind::Bus, DefectKind::Address]);
+    if let Some(reason) = fatal.into_iter().next() {
+        return (0, reason);
     }
     let (needed, running) = (redundancy.quorum(), redundancy.running_voters.len());
     let voters = count(redundancy.voters as u64, "voter");
@@ -85,7 +74,7 @@ fn shard_limit(facts: &Facts, shard: &Copies) -> (usize, String) {
     let (primary, promotable) = (&facts.nodes[shard.primary], shard.successors.len());
     let surplus = (shard.replicas().count()).saturating_sub(shard.required_replicas);
     let name = &primary.name;
-    if primary.state != State::Up {
+    if primary.state() != State::Up || !primary.report.serves() {
         (0, format!("{name} is not serving"))
     } else if surplus < promotable {
         let required = count(shard.required_replicas as u64, "replica");

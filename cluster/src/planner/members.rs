@@ -149,7 +149,7 @@ impl<'a> Planner<'a> {
                 self.plan.promotions.push(replica.id);
             }
             None => self.report_blocker(format!(
-                "{} has no replica that may be promoted and is fit",
+                "{} has no replica that may be promoted and is fit; `almandine status` names the defect or the parameter",
                 primary.label
             )),
         }

@@ -81,7 +81,9 @@ struct Endpoint {
 pub enum Mismatch {
     #[error("it is a node of this deployment")]
     Same,
-    #[error("only a cluster can follow a cluster and only a group a single primary")]
+    #[error(
+        "it is another kind of deployment: a cluster needs a cluster as its standby and a single primary needs a replication group"
+    )]
     Mode,
     #[error(
         "it is another deployment or has been paired again; run `almandine standby detach` here to end the old pairing"

@@ -1,4 +1,5 @@
-//! What the Raft log records about the copies of a shard's data: which replicas are stale, and which members save no files.
+//! What the Raft log records about the copies of a shard's data: which replicas are stale, which members save no
+//! files, and how many members a group should have.
 //!
 //! A deployment needs these records at the defaults, so writing one must not rule out a rollback. They therefore travel
 //! in a form that earlier releases can decode and that changes nothing there:
@@ -7,7 +8,7 @@
 //! - A snapshot is followed by an annex. Earlier releases stop reading before it.
 //!
 //! Members can thus disagree on the records while releases are mixed, so no other change may depend on them. They only
-//! advise the node that chooses a successor.
+//! advise the node that chooses a successor, and the operator.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +23,8 @@ use crate::refusal::Refusal;
 const STALE: u64 = u64::MAX;
 const DISKLESS: u64 = u64::MAX - 1;
 const SAVES_FILES: u64 = u64::MAX - 2;
+const SIZE: u64 = u64::MAX - 3;
+const SHORT_OF_SIZE: u64 = u64::MAX - 4;
 /// Ends a snapshot that has an annex. The length of the annex precedes it.
 const ANNEX_MARK: &[u8; 8] = b"ALMcopy1";
 
@@ -32,6 +35,17 @@ pub struct Copies {
     pub stale: BTreeSet<NodeId>,
     /// The members that have neither an AOF nor save points, and so are empty after a restart.
     pub diskless: BTreeSet<NodeId>,
+    pub size: GroupSize,
+}
+
+/// The size that a replication group was built with.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupSize {
+    /// The number of members when all of them were last running, or 0 if it is not recorded.
+    pub members: u64,
+    /// Whether the group has removed a dead member that no other has replaced. `members` then stays as it is until the
+    /// group has that many again, or an operator accepts fewer.
+    pub is_short: bool,
 }
 
 /// A change of a shard's [`Copies`].
@@ -41,6 +55,7 @@ pub enum CopiesUpdate {
     Stale(u64, BTreeSet<NodeId>),
     Diskless(NodeId),
     SavesFiles(NodeId),
+    Size(GroupSize),
 }
 
 impl CopiesUpdate {
@@ -50,6 +65,10 @@ impl CopiesUpdate {
             CopiesUpdate::Stale(epoch, replicas) => (STALE, epoch, replicas),
             CopiesUpdate::Diskless(node) => (DISKLESS, 0, BTreeSet::from([node])),
             CopiesUpdate::SavesFiles(node) => (SAVES_FILES, 0, BTreeSet::from([node])),
+            CopiesUpdate::Size(size) => {
+                let revision = if size.is_short { SHORT_OF_SIZE } else { SIZE };
+                (revision, size.members, BTreeSet::new())
+            }
         };
         Change::SetInSync(InSync {
             shard,
@@ -69,6 +88,10 @@ impl CopiesUpdate {
             STALE => CopiesUpdate::Stale(carrier.expected_epoch, carrier.replicas.clone()),
             DISKLESS => CopiesUpdate::Diskless(*carrier.replicas.first()?),
             SAVES_FILES => CopiesUpdate::SavesFiles(*carrier.replicas.first()?),
+            SIZE | SHORT_OF_SIZE => CopiesUpdate::Size(GroupSize {
+                members: carrier.expected_epoch,
+                is_short: carrier.expected_revision == SHORT_OF_SIZE,
+            }),
             _ => return None,
         };
         Some((carrier.shard, update))
@@ -95,6 +118,7 @@ impl Topology {
             CopiesUpdate::Stale(_, stale) => copies.stale = stale,
             CopiesUpdate::Diskless(node) => drop(copies.diskless.insert(node)),
             CopiesUpdate::SavesFiles(node) => drop(copies.diskless.remove(&node)),
+            CopiesUpdate::Size(size) => copies.size = size,
         }
         // Nodes that have left the shard are dropped here, which bounds the sets.
         copies.stale.retain(|node| replicas.contains(node));
@@ -102,6 +126,13 @@ impl Topology {
             .diskless
             .retain(|node| replicas.contains(node) || *node == primary);
         Ok(())
+    }
+
+    /// Returns the only shard of a replication group, and the size that is recorded there.
+    pub fn group_size(&self) -> Option<(ShardId, GroupSize)> {
+        let mut shards = self.shards.iter();
+        let (id, shard) = shards.find(|(_, it)| !it.slots.is_empty())?;
+        Some((*id, shard.copies.size))
     }
 
     /// Marks a replica as stale until its primary finds that it has caught up.
@@ -151,6 +182,11 @@ mod tests {
     use crate::failover::tests::plan::{ClusterShape, build_topology, node, shard};
     use crate::raft::state::State;
 
+    const SHORT: GroupSize = GroupSize {
+        members: 4,
+        is_short: true,
+    };
+
     /// Node 0 is the primary, node 1 is stale, and node 2 saves no files.
     fn topology() -> Topology {
         let plan = ClusterShape {
@@ -165,11 +201,12 @@ mod tests {
         topology
     }
 
-    fn changes(epoch: u64) -> [Change; 3] {
+    fn changes(epoch: u64) -> [Change; 4] {
         let updates = [
             CopiesUpdate::Stale(epoch, [node(1), node(7)].into()),
             CopiesUpdate::Diskless(node(2)),
             CopiesUpdate::SavesFiles(node(0)),
+            CopiesUpdate::Size(SHORT),
         ];
         updates.map(|update| update.into_change(shard(0)))
     }
@@ -180,6 +217,7 @@ mod tests {
         let copies = Copies {
             stale: [node(1)].into(),
             diskless: [node(2)].into(),
+            size: SHORT,
         };
         assert_eq!(state.topology.shards()[&shard(0)].copies, copies);
         let bytes = state.to_bytes();

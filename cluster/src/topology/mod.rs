@@ -33,7 +33,7 @@ use serde::{Deserialize, Serialize};
 pub use self::label::NodeLabel;
 pub use change::{Applied, Change};
 pub use client_address::{ClientAddress, IpFamily};
-pub use copies::{Copies, CopiesUpdate};
+pub use copies::{Copies, CopiesUpdate, GroupSize};
 pub(crate) use counters::Counters;
 pub use databases::{DatabaseChange, DatabaseLayout, Databases, Homes};
 pub(crate) use epoch::EPOCH_MAX;

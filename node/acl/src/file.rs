@@ -10,7 +10,7 @@ use almandine_catalog::params::conf::{self, ConfError, Location};
 use almandine_catalog::params::directives::AccountKind;
 use almandine_catalog::params::layers::Account;
 use almandine_catalog::params::rewrite::{self, AccountLine};
-use almandine_catalog::params::{Params, text};
+use almandine_catalog::params::{Params, sha256_hex, text};
 use almandine_protocol::quoting;
 use almandine_storage::formats::disk::replace_file;
 
@@ -162,6 +162,12 @@ pub fn read(params: &Params, commands: &'static CommandIndex) -> Result<AclSnaps
         format!("Error loading ACLs, opening file '{name}': {reason}")
     })?;
     read_text(params, commands, &bytes)
+}
+
+/// Returns a hash of the contents of `aclfile`, or `None` if there is none or it cannot be read.
+pub fn fingerprint(params: &Params) -> Option<String> {
+    let name = Some(&params.aclfile).filter(|it| !it.is_empty())?;
+    Some(sha256_hex(&conf::read_bytes(Path::new(name)).ok()?))
 }
 
 /// Parses the contents of an ACL file.

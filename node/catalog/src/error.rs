@@ -70,8 +70,7 @@ impl CommandError {
     /// The key holds another type.
     pub const WRONG_TYPE: CommandError =
         CommandError::new("WRONGTYPE Operation against a key holding the wrong kind of value");
-    /// A write on a replica, or on a primary without a lease (the Raft voters' time-limited permission to act as
-    /// primary).
+    /// A write on a replica.
     pub const READ_ONLY: CommandError =
         CommandError::new("READONLY You can't write against a read only replica.")
             .because(Cause::ReadOnly);

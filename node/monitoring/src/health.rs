@@ -2,10 +2,9 @@
 
 use almandine_catalog::params::kind::memory;
 use almandine_cluster::failover::Impairment;
-use almandine_cluster::health::SiteLink;
+use almandine_cluster::health::{SiteLink, State, WriteRefusal};
 use almandine_engine::report::NodeReport;
 use almandine_engine::report::members::Members;
-use almandine_engine::report::site::PeerInfo;
 use almandine_journal::replication::verification::{Cause, Mismatch};
 use almandine_journal::replication::{LinkState, Upstream};
 use serde::Serialize;
@@ -15,6 +14,7 @@ const NO_QUORUM: &str = "this node cannot reach a quorum of voters";
 const STANDBY: &str = "this site is a standby";
 const UNCONFIRMED: &str = "the other site may have been promoted";
 const OUT_OF_SYNC: &str = "this replica is not in the in-sync set";
+const LAGGING: &str = "this replica is more than 10 s behind its primary";
 const STALE: &str = "this replica is too far behind to be promoted automatically";
 
 /// A health check endpoint.
@@ -126,8 +126,9 @@ impl HealthCheck {
         if self == HealthCheck::Active {
             return check_active(report);
         }
-        // An impaired node is running but unable to serve.
-        if let Some(impairment) = report.impairment {
+        // An impaired node is running but unable to serve. With a failing tier, it still accepts writes.
+        let asks_for_writes = self == HealthCheck::Primary && report.own.write_refusal.is_none();
+        if let Some(impairment) = report.impairment.filter(|_| !asks_for_writes) {
             return fail(impairment.describe());
         }
         let result = self.evaluate_role(report);
@@ -139,6 +140,7 @@ impl HealthCheck {
             // The in-sync set is the replicas that have every acknowledged write.
             Some(members) if members.is_out_of_sync => fail(OUT_OF_SYNC),
             Some(members) if members.is_stale => fail(STALE),
+            Some(_) if report.own.state == State::Lagging => fail(LAGGING),
             // A rolling restart may promote this replica next.
             Some(_)
                 if report.awaits_indexes
@@ -160,12 +162,12 @@ impl HealthCheck {
         if let Some(mismatch) = mismatch.filter(|it| it.cause == Cause::KeyCounts) {
             return fail(describe_mismatch(mismatch));
         }
-        let is_unconfirmed = report
-            .members
-            .as_ref()
-            .is_some_and(|it| it.awaits_other_site);
         match (self, effective_role(report)) {
-            (HealthCheck::Primary, EffectiveRole::Primary) if is_unconfirmed => fail(UNCONFIRMED),
+            (HealthCheck::Primary, EffectiveRole::Primary)
+                if let Some(refusal) = report.own.write_refusal =>
+            {
+                check_refusal(refusal)
+            }
             (HealthCheck::Primary | HealthCheck::Ready, EffectiveRole::Primary) => pass("primary"),
             (HealthCheck::Ready, EffectiveRole::WithoutSlots) => pass("primary without slots"),
             (HealthCheck::Primary, EffectiveRole::WithoutSlots) => {
@@ -199,25 +201,12 @@ impl HealthCheck {
     }
 }
 
-/// Returns why the node cannot do the work of its role. Unlike readiness, this ignores whether a peer may be stopped.
-pub(super) fn problem(phase: Phase, report: &NodeReport) -> Option<String> {
-    let members = report.members.as_ref();
-    let role = HealthCheck::Ready.evaluate_role(report);
-    let reason = match report.impairment {
-        _ if phase == Phase::Loading => LOADING,
-        Some(impairment) => impairment.describe(),
-        None if !role.ok => &role.reason,
-        None if report.progress.refuses_writes => {
-            "writes are refused because files cannot be written"
-        }
-        None if members.is_some_and(|it| it.lacks_replicas) => {
-            "writes are refused because fewer than min-insync nodes are in sync"
-        }
-        None if members.is_some_and(|it| it.is_out_of_sync) => OUT_OF_SYNC,
-        None if members.is_some_and(|it| it.is_stale) => STALE,
-        None => return report.replication.mismatch.as_ref().map(describe_mismatch),
-    };
-    Some(reason.to_owned())
+/// Without clients, no consumer could drain a full queue, and no operator could end a pause.
+fn check_refusal(refusal: WriteRefusal) -> HealthResult {
+    match refusal.needs_clients() {
+        true => pass(format!("primary, but it {}", refusal.describe())),
+        false => fail(format!("this primary {}", refusal.describe())),
+    }
 }
 
 fn check_endpoint(report: &NodeReport) -> HealthResult {
@@ -260,11 +249,6 @@ fn check_active(report: &NodeReport) -> HealthResult {
         Some(_) if members.awaits_other_site => fail(UNCONFIRMED),
         Some(_) => pass("active site"),
     }
-}
-
-/// Returns what the node knows of the other site, while there is one.
-pub(crate) fn other_site(report: &NodeReport) -> Option<&PeerInfo> {
-    report.replication.site.as_ref()?.peer.as_ref()
 }
 
 fn describe_mismatch(mismatch: &Mismatch) -> String {
@@ -319,7 +303,7 @@ fn effective_role(report: &NodeReport) -> EffectiveRole<'_> {
     let Some(shard) = members.own_shard() else {
         return EffectiveRole::Witness;
     };
-    let link = other_site(report).and_then(|peer| peer.link);
+    let link = report.other_site().and_then(|peer| peer.link);
     if let (Some(upstream), Some(link), Some(_)) = (upstream, link, members.topology.standby()) {
         // A quorum is enough, because `may_act_as_primary` is false during a full resync.
         return match members.has_quorum || members.may_act_as_primary {

@@ -43,7 +43,10 @@ pub(crate) fn run(args: &[String], release: ClusterVersion) -> i32 {
     } else {
         run_task(args)
     };
-    (result.inspect_err(|reason| eprintln!("{reason}")) != Ok(ExitCode::SUCCESS)).into()
+    let result = result.inspect_err(|reason| eprintln!("{reason}"));
+    // An `ExitCode` can only be compared.
+    let code = (0..=u8::MAX).find(|&code| result == Ok(ExitCode::from(code)));
+    code.unwrap_or(1).into()
 }
 
 /// Each flag has one value.

@@ -71,10 +71,10 @@ fn a_shard_without_a_primary_gets_one() {
             .iter()
             .all(|&number| it.node(number).log().contains("the primary has failed"))
     });
-    assert!(
-        run_runbook("shard-without-a-primary", &group, chosen, &[])
-            .contains("group_state:no-primary")
-    );
+    assert_eq!(group.group_field(chosen, "group_state"), "no-primary");
+    let line = format!("failover --yes --to {}", group.host_port(chosen));
+    let output = run(group.port(chosen), &line);
+    assert!(output.succeeded(), "{output:?}");
     assert_serves(&group, chosen);
 }
 

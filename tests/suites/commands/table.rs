@@ -54,6 +54,8 @@ const EXTENSIONS: &[(&str, &str)] = &[
     ("health|help", HEALTH),
     ("health|history", HEALTH),
     ("health|rehearse", HEALTH),
+    ("health|report", HEALTH),
+    ("health|resize", HEALTH),
     ("diagnose", DIAGNOSE),
     ("diagnose|bigkeys", DIAGNOSE),
     ("diagnose|clients", DIAGNOSE),

@@ -5,7 +5,7 @@ use almandine_tests::process::{Server, ServerBuilder, ServerProcess, wait_until}
 use almandine_tests::resp::Value;
 
 use crate::groups::fixture::{
-    READONLY, TIMEOUT, error, nodes, sole_primary, wait_for_reply, wait_until_healthy,
+    NOT_SERVING, TIMEOUT, error, nodes, sole_primary, wait_for_reply, wait_until_healthy,
 };
 use crate::groups::seeded::{Member, members, wait_for_single_group};
 
@@ -66,7 +66,7 @@ fn node_with_keys_stays_primary_in_any_join_order() {
         let first = members[2].builder.clone().run().expect("the server starts");
         let mut client = first.client();
         let reply = client.line("SET lost 1").expect("a reply");
-        assert_eq!(reply, error(READONLY), "its seeds may have keys");
+        assert_eq!(reply, error(NOT_SERVING), "its seeds may have keys");
         // With itself as the only seed, the node has no peers to wait for.
         let line = format!("CONFIG SET cluster-seeds 127.0.0.1:{}", members[2].port);
         assert_eq!(client.line(&line).expect("a reply"), Value::ok());

@@ -5,7 +5,9 @@ use std::time::Duration;
 use almandine_tests::process::wait_until;
 use almandine_tests::resp::{Client, Value, info_field};
 
-use crate::groups::fixture::{READONLY, TIMEOUT, error, group, wait_for_reply, wait_until_healthy};
+use crate::groups::fixture::{
+    NOT_SERVING, READONLY, TIMEOUT, error, group, wait_for_reply, wait_until_healthy,
+};
 
 #[test]
 fn every_node_reports_standalone_mode() {
@@ -84,7 +86,9 @@ fn replica_serves_reads_or_redirects_on_request() {
 fn write_until_refused(client: &mut Client) -> bool {
     loop {
         match client.line("INCR count") {
-            Ok(reply) if reply.is_error() => return reply == error(READONLY),
+            Ok(reply) if reply.is_error() => {
+                return reply.text().is_some_and(|it| it.starts_with(READONLY));
+            }
             Ok(_) => {}
             Err(_) => return false,
         }
@@ -174,14 +178,14 @@ fn a_primary_neither_evicts_nor_expires_keys_until_its_lease_returns() {
         group.call_ok(number, "CONFIG SET replica-priority 0");
     }
     replicas.into_iter().for_each(|number| group.freeze(number));
-    wait_for_reply(&group, primary, "SET k v", &error(READONLY));
+    wait_for_reply(&group, primary, "SET k v", &error(NOT_SERVING));
 
     group.call_ok(primary, "DEBUG SET-ACTIVE-EXPIRE 1");
     let keys = group.call(primary, "DBSIZE");
     assert_eq!(group.call(primary, "EXISTS expiring"), Value::Integer(0));
     group.call_ok(primary, "CONFIG SET maxmemory 1");
     // An OOM error would not make clients look for another primary.
-    assert_eq!(group.call(primary, "SET k v"), error(READONLY));
+    assert_eq!(group.call(primary, "SET k v"), error(NOT_SERVING));
     assert_eq!(group.call(primary, "DBSIZE"), keys);
 
     replicas.into_iter().for_each(|number| group.thaw(number));

@@ -11,6 +11,8 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A replica's reply to a write.
 pub(crate) const READONLY: &str = "READONLY You can't write against a read only replica.";
+pub(crate) const NOT_SERVING: &str = "READONLY You can't write against a read only replica. \
+    This node is waiting for others before it serves as the primary; see `almandine status`.";
 
 /// An error reply.
 pub(crate) fn error(text: impl AsRef<str>) -> Value {

@@ -119,7 +119,7 @@ fn console_shows_a_healthy_cluster_a_migration_and_a_lost_shard() {
 
     cluster.kill(1);
     wait_for_text(browser, "#health", "Unavailable");
-    wait_for_text(browser, "#problems", "No primary serves 4,000 slots");
+    wait_for_text(browser, "#problems", "is down, which affects 4,000 slots");
     wait_for_text(browser, "#slots .bad", "5000–8999");
     wait_for_text(browser, "#problems", "CLUSTERDOWN");
     wait_for_text(browser, "#nodes", "west");

@@ -53,6 +53,8 @@ pub(crate) fn used_metrics(prefixes: &[&str]) -> BTreeSet<String> {
 fn every_metric_of_the_rules_and_the_dashboard_is_exported() {
     let mut missing = used_metrics(&["redis_", "almandine_"]);
     missing.retain(|name| !name.starts_with(SITE_METRICS));
+    // Only a group exports this one. `operator::verdict` lets its alert fire.
+    missing.remove("almandine_members_missing");
     assert!(missing.len() > 20, "{missing:?}");
     let (cluster, ports) = cluster();
     // Errors have no series before the first one.

@@ -2,6 +2,7 @@
 
 mod access;
 mod cli;
+mod failover;
 mod health;
 mod history;
 mod messages;
@@ -13,3 +14,4 @@ mod secrets;
 mod status;
 mod terminal;
 mod top;
+mod verdict;

@@ -19,13 +19,13 @@ fn last_replica_of_a_group_takes_over_only_after_confirmation() {
     wait_for_status(port, |status| {
         status["summary"].to_string().contains("quorum is lost")
     });
-    assert_refused(port, "failover", "almandine recover");
+    assert_refused(port, "failover", "pass --yes");
     assert_refused(port, "recover", "pass --yes");
     assert!(with_role(&group, "master").is_empty());
     assert!(
         run(port, "recover --yes")
             .success()
-            .contains("writes that it ha")
+            .contains("nothing, unless")
     );
     assert_eq!(group.call_ok(replicas[0], "GETSET k w"), Value::bulk("v"));
 }
@@ -40,7 +40,7 @@ fn keys_of_a_lost_shard_are_abandoned_only_on_request() {
     wait_for_status(port, |status| {
         status["summary"].to_string().contains("is down")
     });
-    assert_refused(port, &format!("remove {lost}"), "almandine recover");
+    assert_refused(port, &format!("remove {lost}"), "almandine failover");
     assert_refused(port, "recover --yes", "--abandon-lost-shards");
     assert!(
         run(port, "recover --yes --abandon-lost-shards")

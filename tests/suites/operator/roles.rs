@@ -12,7 +12,7 @@ use crate::fixture::{
 fn standalone_failover_repoints_all_replicas() {
     let primary = TestNode::start();
     let port = primary.address().port();
-    assert_refused(port, "failover", "no in-sync replica");
+    assert_refused(port, "failover", "no replica that can take over");
     let replica = || TestNode::start_with(&["--replicaof", "127.0.0.1", &port.to_string()]);
     let mut nodes = [replica(), replica(), primary];
     nodes.iter_mut().for_each(TestNode::allow_lost_links);

@@ -95,7 +95,8 @@ fn votes_follow_the_primaries_so_that_losing_only_replicas_stops_nothing() {
     });
     let address = format!(":{}\"", cluster.port(learner));
     quorum_loss(&|loss| needs_a_primary(loss) && loss["of"].to_string().contains(&address));
-    assert!(run(port, "status").out.contains("which leaves no quorum"));
+    let text = run(port, "status").out;
+    assert!(text.contains("no quorum is left"), "{text}");
     for replica in with_role(&cluster, "slave") {
         cluster.kill(replica);
     }
@@ -120,7 +121,7 @@ fn lost_shard_makes_a_cluster_unavailable() {
     assert!(
         status["warnings"][0]["remedy"]
             .to_string()
-            .contains("almandine recover")
+            .contains("almandine failover")
     );
 }
 
@@ -202,13 +203,13 @@ fn reports_a_replica_that_lacks_keys() {
 }
 
 #[test]
-fn says_what_it_assumes_if_config_get_is_denied() {
+fn says_what_it_assumes_if_the_report_and_config_get_are_denied() {
     let group = start_group(3, &[]);
     let port = group.port(0);
     let status = wait_for_status(port, |status| status["tolerance"]["nodes"] == 1);
     assert_eq!(status["tolerance"]["assumes_defaults"], false);
     for node in 0..3 {
-        group.call_ok(node, "ACL SETUSER default -config|get");
+        group.call_ok(node, "ACL SETUSER default -config|get -health|report");
     }
     wait_for_status(port, |it| {
         it["tolerance"]["nodes"] == 1 && it["tolerance"]["assumes_defaults"] == true

@@ -198,6 +198,7 @@ const CHOSEN: &[&str] = &[
     "repl-timeout=50",
     "repl-ping-replica-period=1",
     "cluster-node-timeout=20000",
+    "cluster-manual-failover-timeout=4000",
     "cluster-stall-timeout=0",
     "cluster-dead-member-timeout=0",
     "isr-timeout=30000",
@@ -291,6 +292,8 @@ fn unlisted(param: &'static Param, relation: Relation) -> (Vec<(&'static str, St
             return (parse("ack-mode=durable"), Harmless);
         }
         (_, Successor::Free | Successor::Rehearsed) => Harmless,
+        // This primary accepts no tokens. `operator::verdict` has one that does.
+        _ if param.name.starts_with("token-") => Harmless,
         _ => Outcome::Compared,
     };
     (settings, outcome)

@@ -253,7 +253,9 @@ fn a_group_recovers_if_its_primary_dies_while_both_replicas_differ() {
             wait_for_status(port, |status| {
                 status["warnings"].to_string().contains("is down")
             });
-            run(port, "recover --yes").success();
+            let output = run(port, "recover --yes");
+            assert!(output.succeeded(), "{output:?}");
+            assert!(output.err.contains("is known to differ from its primary"));
         }
         group.wait("a write", |group| {
             let mut primaries = with_role(group, "master").into_iter();

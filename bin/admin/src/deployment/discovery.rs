@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use almandine_cluster::health::NodeHealth;
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_protocol::Value;
 use anyhow::{Context, Result, ensure};
 
-use super::{Deployment, Mode, Node, Rehearsal, Role, State, Vote};
+use super::{Deployment, Mode, Node, Role, State, Vote, adapter, reports};
 use crate::client::{Address, Connection, Connector, ErrorReply, Fields, field, in_parallel};
 
 /// Bounds the threads and file descriptors of a survey.
@@ -51,21 +52,29 @@ impl Deployment {
         } else if info.get("replication_group").is_some() {
             (Mode::Group, group(&mut connection)?)
         } else {
-            return Ok(Deployment {
-                mode: Mode::Standalone,
-                nodes: standalone(connector, seed),
-                layout: None,
-            });
+            let nodes = standalone(connector, seed);
+            return Ok(Deployment::new(Mode::Standalone, nodes, None));
         };
         for chunk in nodes.chunks_mut(PARALLEL_MAX) {
             in_parallel(chunk, |node| query(connector, node, mode));
         }
         sort(&mut nodes);
-        Ok(Deployment {
+        Ok(Deployment::new(mode, nodes, layout))
+    }
+
+    fn new(mode: Mode, nodes: Vec<Node>, layout: Option<Fields>) -> Deployment {
+        let mut deployment = Deployment {
             mode,
             nodes,
             layout,
-        })
+        };
+        for at in 0..deployment.nodes.len() {
+            let node = &deployment.nodes[at];
+            if let (false, Ok(info)) = (node.has_report, &node.info) {
+                deployment.nodes[at].health = adapter::report(&deployment, node, info);
+            }
+        }
+        deployment
     }
 
     /// Like [`Deployment::discover`], but does not rely on a seed that may be cut off from the others.
@@ -74,7 +83,7 @@ impl Deployment {
         let mut nodes = deployment.nodes.iter();
         // The nodes are not read at one moment, so a switchover can look like two primaries once.
         match nodes.any(|node| node.is_suspected && node.info.is_ok())
-            || deployment.rival_primaries().is_some()
+            || deployment.facts().rival_primaries().is_some()
         {
             true => deployment.refresh(connector),
             false => Ok(deployment),
@@ -127,8 +136,10 @@ fn query(connector: &Connector, node: &mut Node, mode: Mode) {
                 .and_then(Value::elements)
                 .map(|files| files.len());
         }
-        node.rehearsal = Rehearsal::parse(&info);
         node.config = optional(connection.call(CONFIG_GET))?.map(Fields::from_pairs);
+        if let Some(health) = reports::read(&mut connection)? {
+            (node.health, node.has_report) = (health, true);
+        }
         Ok(info)
     };
     node.info = read().map_err(|error| format!("{error:#}"));
@@ -146,7 +157,8 @@ fn new_node(id: &str, address: Address, role: Role) -> Node {
         is_suspected: false,
         config: None,
         quarantined: None,
-        rehearsal: Rehearsal::default(),
+        health: NodeHealth::default(),
+        has_report: false,
         refuses_rehearsal: false,
         info: Err("not contacted".to_owned()),
     }

@@ -1,10 +1,11 @@
 //! The nodes of a deployment and their state at one moment.
 
+mod adapter;
 mod databases;
 mod discovery;
-mod facts;
 mod lookup;
 mod ownership;
+mod reports;
 mod retry;
 mod site;
 mod state;
@@ -12,13 +13,13 @@ mod state;
 use std::fmt;
 use std::time::Duration;
 
+use almandine_cluster::health::NodeHealth;
+pub(crate) use almandine_cluster::health::{Mode, Role, Vote};
 use almandine_cluster::slot::{SLOTS, SlotSet};
 use anyhow::{Result, bail, ensure};
-use serde::Serialize;
 
 pub(crate) use self::databases::{DatabaseRow, homes_in};
 pub(crate) use self::discovery::optional;
-use self::facts::Rehearsal;
 pub(crate) use self::ownership::Ownership;
 pub(crate) use self::retry::Retry;
 pub(crate) use self::site::Site;
@@ -27,47 +28,6 @@ use crate::client::{Address, Fields};
 
 /// The interval at which a task that waits for a change reads the state again.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Mode {
-    /// A primary, and the replicas that follow it through REPLICAOF.
-    Standalone,
-    Group,
-    Cluster,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Role {
-    Primary,
-    Replica,
-    /// A cluster node with no slots, primary or replicas.
-    Spare,
-    /// A voter that holds no data.
-    Witness,
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.serialize(f)
-    }
-}
-
-/// A member's part in Raft.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Vote {
-    Leader,
-    Voter,
-    Learner,
-}
-
-impl fmt::Display for Vote {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.serialize(f)
-    }
-}
 
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
@@ -90,8 +50,11 @@ pub(crate) struct Node {
     pub(crate) config: Option<Fields>,
     /// The number of quarantine files, if the user may list them.
     pub(crate) quarantined: Option<usize>,
-    pub(crate) rehearsal: Rehearsal,
-    /// Whether the user may not request a rehearsal, so that `rehearsal` is the last regular one.
+    /// Empty if the node does not reply.
+    pub(crate) health: NodeHealth,
+    /// Whether `health` is the node's own report, and not built from INFO.
+    pub(crate) has_report: bool,
+    /// Whether the user may not request a rehearsal, so that `health` has the results of the last regular one.
     pub(crate) refuses_rehearsal: bool,
 }
 

@@ -2,7 +2,7 @@
 
 use almandine_cluster::slot::SLOTS;
 
-use super::{Deployment, Node, Role, State, Vote};
+use super::{Deployment, Node, Role, Vote};
 
 /// The pairing, as the node with the most recent Raft state sees it.
 #[derive(Debug, Clone, Copy)]
@@ -21,7 +21,7 @@ impl Deployment {
         let running = self.nodes.iter().filter(|node| node.info.is_ok());
         let reporter = running.min_by_key(|node| {
             (
-                self.state(node) == State::NoQuorum,
+                node.member_state() == Some("no-majority"),
                 node.is_suspected,
                 node.vote != Some(Vote::Leader),
             )

@@ -1,12 +1,15 @@
-//! `almandine failover`: a planned change of primary, which loses no write.
+//! `almandine failover`: the one command that promotes a node. It switches over without loss while the primary runs, and
+//! otherwise continues without it, by way of `recover.rs`.
 
 use std::cmp::Reverse;
 
 use almandine_cluster::health::Facts;
+use almandine_cluster::slot::SlotSet;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::deployment::{Deployment, Mode, Node, Role, State};
 use crate::members::operation::{CommonFlags, Operation};
+use crate::members::recover::{Purpose, Recovery, is_stuck};
 use crate::output;
 
 /// How long a standalone primary pauses writes before it gives up.
@@ -14,7 +17,7 @@ const PAUSE_MS: &str = "5000";
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
-    /// The primary to demote, by address or ID. It can be omitted if there is one shard
+    /// The primary to demote, by address or ID. It can be omitted if there is one shard, or to promote wherever the primary is down
     #[arg(value_name = "PRIMARY")]
     from: Option<String>,
     /// The replica to promote [default: the one with the best priority and the least lag]
@@ -23,19 +26,78 @@ pub struct Flags {
     /// Promote the replica even if `almandine status` reports a defect that concerns it
     #[arg(long)]
     force: bool,
+    /// Do not ask before a promotion that can lose writes, which happens only if the primary is down or cannot serve
+    #[arg(short, long)]
+    yes: bool,
     #[command(flatten)]
     pub(crate) common: CommonFlags,
 }
 
 pub(crate) fn run(flags: &Flags) -> Result<()> {
-    let mut operation = Operation::start_with_quorum(&flags.common)?;
+    let mut operation = Operation::start(&flags.common)?;
+    let stuck = stuck_slots(&operation.deployment, flags)?;
+    if !stuck.is_empty() {
+        let recovery = Recovery {
+            promote: flags.to.as_slice(),
+            shards: Some(stuck),
+            purpose: Purpose::Failover,
+            abandons_lost_shards: false,
+            is_confirmed: flags.yes,
+            common: &flags.common,
+        };
+        if !recovery.await_automatic_failover(&mut operation)? {
+            return recovery.run(&mut operation);
+        }
+        // The command was meant to end the outage, so another switchover would be a surprise.
+        if flags.to.is_none() {
+            output::line("Nothing to do: a primary has begun to serve by itself.");
+            return Ok(());
+        }
+    }
+    let target = (flags.to.as_ref()).map(|it| operation.deployment.find(it));
+    if let Some(node) = target.transpose()?.filter(|it| it.role == Role::Primary) {
+        return unchanged(node, "is already a primary");
+    }
+    require_replica_of_pair(&operation.deployment)?;
+    operation.prepare_planned_step()?;
+    switch_over(&mut operation, flags)
+}
+
+/// Returns the slots of the shards that the flags concern, and whose primary cannot hand over or serve.
+fn stuck_slots(deployment: &Deployment, flags: &Flags) -> Result<SlotSet> {
+    let named = match flags.from.as_ref().or(flags.to.as_ref()) {
+        Some(name) => Some(deployment.find(name)?),
+        None => None,
+    };
+    let named = named.map(|it| {
+        deployment
+            .primary_of(it)
+            .filter(|_| flags.from.is_none())
+            .unwrap_or(it)
+    });
+    let primaries = deployment.primaries().filter(|it| is_stuck(deployment, it));
+    let concerned = primaries.filter(|it| named.is_none_or(|named| named == *it));
+    Ok(concerned.flat_map(|it| it.slots.iter()).collect())
+}
+
+/// Without a quorum, only the primary of a pair serves.
+fn require_replica_of_pair(deployment: &Deployment) -> Result<()> {
+    let absent = output::list(deployment.nodes.iter().filter(|it| it.is_suspected));
+    let serving = deployment.primaries().next();
+    match serving.filter(|_| deployment.lacks_quorum() && deployment.nodes.len() == 2) {
+        Some(primary) => bail!(
+            "nothing was changed: {primary} is the primary and serves, and {absent} is down or cut off from it. \
+             Start that node, or repair the network. If it is gone for good, run `almandine recover`"
+        ),
+        None => Ok(()),
+    }
+}
+
+fn switch_over(operation: &mut Operation, flags: &Flags) -> Result<()> {
     let deployment = &operation.deployment;
     let find = |name: &Option<String>| name.as_ref().map(|name| deployment.find(name)).transpose();
     let (from, to) = (find(&flags.from)?, find(&flags.to)?);
     let primary = match (from, to) {
-        (_, Some(node)) if node.role == Role::Primary => {
-            return unchanged(node, "is already a primary");
-        }
         (Some(node), None) if node.role != Role::Primary => {
             return unchanged(node, "is not a primary (to promote a replica, use --to)");
         }
@@ -68,7 +130,7 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     if flags.common.stops_after_plan() {
         return Ok(());
     }
-    switchover.run(&mut operation)
+    switchover.run(operation)
 }
 
 fn unchanged(node: &Node, reason: &str) -> Result<()> {
@@ -94,7 +156,7 @@ impl Switchover {
         ensure!(
             deployment.is_up(replica),
             "{replica} is not in sync: its state is {}",
-            deployment.state(replica)
+            describe_state(deployment, replica)
         );
         Ok(Switchover {
             from: primary.clone(),
@@ -137,11 +199,17 @@ impl Switchover {
                 Reverse(replica.offset()),
             )
         });
-        Switchover::new(
-            deployment,
-            primary,
-            best.with_context(|| format!("{primary} has no in-sync replica that can take over"))?,
-        )
+        let Some(best) = best else {
+            let replicas = deployment.replicas_of(primary);
+            let reasons = replicas.map(|it| match deployment.is_up(it) {
+                false => format!("\n  {it} is {}", describe_state(deployment, it)),
+                true if leaving.contains(it) => format!("\n  {it} is leaving too"),
+                true => format!("\n  {it} has replica-priority 0, and needs --to"),
+            });
+            let reasons = String::from_iter(reasons);
+            bail!("{primary} has no replica that can take over; see `almandine status`{reasons}")
+        };
+        Switchover::new(deployment, primary, best)
     }
 
     pub(crate) fn print(&self) {
@@ -217,14 +285,21 @@ impl Switchover {
 fn unfitness(deployment: &Deployment, facts: &Facts, replica: &Node) -> Option<String> {
     deployment.unfitness(facts, replica).or_else(|| {
         let text = "it could not be compared with its primary; see `almandine status`";
-        (replica.rehearsal.lacks_primary_comparison).then(|| text.to_owned())
+        replica.awaits_comparison().then(|| text.to_owned())
     })
+}
+
+fn describe_state(deployment: &Deployment, node: &Node) -> String {
+    match &node.health.cause {
+        Some(cause) => format!("{}: {cause}", deployment.state(node)),
+        None => deployment.state(node).to_string(),
+    }
 }
 
 fn require_running(primary: &Node) -> Result<()> {
     ensure!(
         primary.info.is_ok(),
-        "the primary {primary} does not reply; if no replica takes over, run `almandine recover`"
+        "the primary {primary} does not reply; if no replica takes over, run `almandine failover`"
     );
     Ok(())
 }

@@ -87,14 +87,19 @@ impl Operation {
     /// Starts a task that cannot work without the Raft quorum.
     pub(crate) fn start_with_quorum(flags: &CommonFlags) -> Result<Operation> {
         let mut operation = Operation::start(flags)?;
-        operation.require_quorum()?;
-        // This reads a standalone deployment from its primary, which names the replicas as FAILOVER expects.
-        operation.refresh()?;
-        operation.rehearse_while(|deployment| {
-            let mut nodes = deployment.nodes.iter();
-            nodes.any(|it| deployment.is_up(it) && it.rehearsal.lacks_primary_comparison)
-        })?;
+        operation.prepare_planned_step()?;
         Ok(operation)
+    }
+
+    /// Requires the quorum, and lets the nodes compare themselves with their primaries.
+    pub(crate) fn prepare_planned_step(&mut self) -> Result<()> {
+        self.require_quorum()?;
+        // This reads a standalone deployment from its primary, which names the replicas as FAILOVER expects.
+        self.refresh()?;
+        self.rehearse_while(|deployment| {
+            let mut nodes = deployment.nodes.iter();
+            nodes.any(|it| deployment.is_up(it) && it.awaits_comparison())
+        })
     }
 
     /// Says if the defects on which a promotion is about to be judged may be out of date.
@@ -126,7 +131,7 @@ impl Operation {
     pub(crate) fn require_quorum(&self) -> Result<()> {
         ensure!(
             !self.deployment.lacks_quorum(),
-            "the Raft quorum is lost; start the missing voters, or run `almandine recover`"
+            "the Raft quorum is lost, so no role or member can change; start the missing voters, or see `almandine status` for how to continue without them"
         );
         Ok(())
     }

@@ -1,18 +1,24 @@
 //! `almandine recover`: continues without nodes that are gone for good, at the price of the writes that only they had.
+//! `almandine failover` does the same for a primary that is down.
 
 use std::cmp::Reverse;
+use std::thread;
 use std::time::{Duration, Instant};
 
+use almandine_cluster::health::{Facts, Recency, VOTERS_MIN, WriteRefusal};
+use almandine_cluster::slot::SlotSet;
 use almandine_protocol::Value;
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::client::field;
-use crate::deployment::{Deployment, Mode, Node, Role, Site, State};
+use crate::client::{ErrorReply, field};
+use crate::deployment::{Deployment, Mode, Node, POLL_INTERVAL, Role, Site, State};
 use crate::members::operation::{CommonFlags, Operation};
 use crate::output::{self, count, list};
 
 /// How long failure detection and automatic failover get before anything is forced.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
+/// The survivor of a pair refuses FORCE until it has noticed the loss, and a running switchover has timed out.
+const FORCE_TIME: Duration = Duration::from_secs(8);
 const TAKEOVER: &[&str] = &["CLUSTER", "FAILOVER", "TAKEOVER"];
 
 #[derive(Debug, clap::Args)]
@@ -47,84 +53,207 @@ enum Action {
     None,
 }
 
+/// Which command has asked for the recovery.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// The missing nodes are gone for good, so even a primary that serves needs a new quorum.
+    Recover,
+    /// The missing nodes may return.
+    Failover,
+}
+
+/// A request to continue without the nodes that are missing.
+pub(super) struct Recovery<'a> {
+    pub(super) purpose: Purpose,
+    /// The nodes that the operator has chosen.
+    pub(super) promote: &'a [String],
+    /// The slots of the shards to repair while there is a quorum, or `None` for all.
+    pub(super) shards: Option<SlotSet>,
+    pub(super) abandons_lost_shards: bool,
+    pub(super) is_confirmed: bool,
+    pub(super) common: &'a CommonFlags,
+}
+
 pub(crate) fn run(flags: &Flags) -> Result<()> {
     let mut operation = Operation::start(&flags.common)?;
-    let began = Instant::now();
-    let is_working = |it: &Deployment| {
-        !it.lacks_quorum() && it.primaries().all(|primary| has_authority(it, primary))
+    let recovery = Recovery {
+        purpose: Purpose::Recover,
+        promote: &flags.promote,
+        shards: None,
+        abandons_lost_shards: flags.abandon_lost_shards,
+        is_confirmed: flags.yes,
+        common: &flags.common,
     };
-    operation.wait_for("automatic failover", |it| {
-        Ok(began.elapsed() > SETTLE_TIME
-            || (is_working(it)
-                && it
-                    .nodes
-                    .iter()
-                    .all(|node| it.state(node) != State::Unreachable)))
-    })?;
-    if is_working(&operation.deployment) {
-        if let Some(error) = operation.deployment.standby().and_then(Site::peer_error) {
-            bail!(
-                "this standby is intact, but cannot reach its source: {error}\nIf the source is gone, run `almandine standby promote` to accept writes here."
-            );
-        }
-        output::line("Nothing to do: every shard has a primary, and no quorum is lost.");
-        return Ok(());
+    if !recovery.await_automatic_failover(&mut operation)? {
+        return recovery.run(&mut operation);
     }
-    let repairs = plan(&operation.deployment, flags)?;
-    print(&operation.deployment, &repairs);
-    let remedies = describe_missing_replicas(&operation.deployment, &repairs);
-    if !remedies.is_empty() {
-        output::line(format_args!("\n{}", remedies.trim_end()));
-    }
-    if flags.common.stops_after_plan() {
-        return Ok(());
-    }
-    let is_possible = operation.deployment.lacks_quorum()
-        || repairs.iter().any(|repair| repair.action != Action::None);
-    if is_possible && !flags.yes {
-        let missing = missing_nodes(&operation.deployment);
-        output::confirm("Are the missing nodes stopped for good?")?;
-        operation.refresh()?;
-        ensure!(
-            missing_nodes(&operation.deployment) == missing
-                && plan(&operation.deployment, flags)? == repairs,
-            "nothing was changed, because the state of the nodes has changed; run the command again"
+    if let Some(error) = operation.deployment.standby().and_then(Site::peer_error) {
+        bail!(
+            "this standby is intact, but cannot reach its source: {error}\nIf the source is gone, run `almandine standby promote` to accept writes here."
         );
     }
-    if operation.deployment.lacks_quorum() {
-        restore_quorum(&mut operation, &repairs)?;
-    }
-    for repair in &repairs {
-        repair.run(&mut operation, flags)?;
-    }
-    let lost: usize = repairs
-        .iter()
-        .filter(|repair| repair.action == Action::None)
-        .map(|repair| repair.primary.slots.len())
-        .sum();
-    ensure!(
-        lost == 0,
-        "no node has the keys of {}; to serve them empty, start a new node and pass --abandon-lost-shards",
-        count(lost, "slot")
-    );
-    print_result(&operation.deployment, &remedies);
+    output::line("Nothing to do: every shard has a primary, and no quorum is lost.");
     Ok(())
 }
 
-fn print_result(deployment: &Deployment, remedies: &str) {
-    match remedies.is_empty() {
-        true => output::line(
-            "Recovered. Start new nodes, and then run `almandine remove` for dead members that are still listed.",
-        ),
-        false => output::line(format_args!(
-            "Every shard has a primary, but not all serve yet.\n{remedies}Afterwards, run `almandine remove` for dead members that are still listed."
-        )),
+impl Recovery<'_> {
+    fn concerns(&self, primary: &Node) -> bool {
+        (self.shards.as_ref()).is_none_or(|slots| !slots.is_disjoint(&primary.slots))
     }
-    if deployment.standby().is_some() {
-        output::line(
-            "This site is still a standby. If its source is gone, run `almandine standby promote`.",
+
+    fn is_needless(&self, deployment: &Deployment) -> bool {
+        let mut primaries = deployment.primaries().filter(|it| self.concerns(it));
+        !primaries.any(|it| is_stuck(deployment, it))
+            && (self.purpose == Purpose::Failover || !deployment.lacks_quorum())
+    }
+
+    /// Gives the nodes a moment to repair the shards by themselves, and returns whether they have.
+    pub(super) fn await_automatic_failover(&self, operation: &mut Operation) -> Result<bool> {
+        let began = Instant::now();
+        operation.wait_for("automatic failover", |it| {
+            let is_decided = (it.nodes.iter()).all(|node| it.state(node) != State::Unreachable);
+            let is_final = self.is_needless(it) || (is_pair(it) && it.lacks_quorum());
+            Ok(began.elapsed() > SETTLE_TIME || (is_decided && is_final))
+        })?;
+        Ok(self.is_needless(&operation.deployment))
+    }
+
+    pub(super) fn run(&self, operation: &mut Operation) -> Result<()> {
+        let repairs = plan(&operation.deployment, self)?;
+        let forced = self.survivor_of_pair(&operation.deployment, &repairs);
+        print(&operation.deployment, &repairs, forced.is_some());
+        let remedies = describe_missing_replicas(&operation.deployment, &repairs);
+        if !remedies.is_empty() {
+            output::line(format_args!("\n{}", remedies.trim_end()));
+        }
+        if self.common.stops_after_plan() {
+            return Ok(());
+        }
+        let is_possible = operation.deployment.lacks_quorum()
+            || repairs.iter().any(|repair| repair.action != Action::None);
+        // Even a durable survivor cannot know whether the missing node was promoted while it was away.
+        if is_possible {
+            self.confirm(operation, &repairs)?;
+        }
+        if let Some(node) = forced
+            && let Some(refusal) = force(operation, node)?
+            && node.health.recency == Recency::Complete
+        {
+            output::line(format_args!(
+                "{node} cannot rule out that it lacks acknowledged writes: {refusal}"
+            ));
+            self.confirm(operation, &repairs)?;
+        }
+        if operation.deployment.lacks_quorum() {
+            restore_quorum(operation, &repairs)?;
+        }
+        for repair in &repairs {
+            repair.run(operation, self.promote)?;
+        }
+        let lost = repairs.iter().filter(|it| it.action == Action::None);
+        let lost: usize = lost.map(|it| it.primary.slots.len()).sum();
+        ensure!(
+            lost == 0,
+            "no node has the keys of {}; start one of their nodes. To serve them empty, start a new node and run `almandine recover --abandon-lost-shards`",
+            count(lost, "slot")
         );
+        self.print_result(&operation.deployment, &remedies);
+        Ok(())
     }
+
+    /// Returns the node on which FORCE is tried before a takeover.
+    fn survivor_of_pair<'a>(
+        &self,
+        deployment: &Deployment,
+        repairs: &'a [Repair],
+    ) -> Option<&'a Node> {
+        match repairs {
+            [repair] if is_pair(deployment) && deployment.lacks_quorum() => repair
+                .promoted()
+                .filter(|_| self.purpose == Purpose::Failover),
+            _ => None,
+        }
+    }
+
+    fn confirm(&self, operation: &mut Operation, repairs: &[Repair]) -> Result<()> {
+        if self.is_confirmed {
+            return Ok(());
+        }
+        let missing = missing_nodes(&operation.deployment);
+        output::confirm(match self.purpose {
+            Purpose::Recover => "Are the missing nodes stopped for good?",
+            Purpose::Failover => "Are the missing nodes down, and do you accept this loss?",
+        })?;
+        operation.refresh()?;
+        ensure!(
+            missing_nodes(&operation.deployment) == missing
+                && plan(&operation.deployment, self)? == repairs,
+            "nothing was changed, because the state of the nodes has changed; run the command again"
+        );
+        Ok(())
+    }
+
+    fn print_result(&self, deployment: &Deployment, remedies: &str) {
+        if !remedies.is_empty() {
+            output::line(format_args!(
+                "Every shard has a primary, but not all serve yet.\n{}",
+                remedies.trim_end()
+            ));
+        }
+        output::line(match (self.purpose, deployment.mode) {
+            (Purpose::Recover, _) if remedies.is_empty() => {
+                "Recovered. Start new nodes, and then run `almandine remove ADDRESS` for dead members that are still listed."
+            }
+            (Purpose::Recover, _) => {
+                "Afterwards, run `almandine remove ADDRESS` for dead members that are still listed."
+            }
+            (Purpose::Failover, Mode::Standalone) => {
+                "Point the clients to the new primary. Set replicaof on the old one before you start it."
+            }
+            (Purpose::Failover, _) => {
+                "Start the missing nodes when you can. They rejoin as replicas, and quarantine the writes that only they have. If one is gone for good, run `almandine remove ADDRESS`."
+            }
+        });
+        if deployment.standby().is_some() {
+            output::line(
+                "This site is still a standby. If its source is gone, run `almandine standby promote`.",
+            );
+        }
+    }
+}
+
+fn is_pair(deployment: &Deployment) -> bool {
+    deployment.mode != Mode::Standalone && deployment.nodes.len() < VOTERS_MIN
+}
+
+/// Runs CLUSTER FAILOVER FORCE on the survivor of a pair. Returns its refusal, if that lasts.
+fn force(operation: &mut Operation, node: &Node) -> Result<Option<String>> {
+    let began = Instant::now();
+    loop {
+        let Err(error) = operation.call(node, &["CLUSTER", "FAILOVER", "FORCE"]) else {
+            operation.wait_for(&format!("{node} to serve"), |it| Ok(!it.lacks_quorum()))?;
+            return Ok(None);
+        };
+        match ErrorReply::of(&error).filter(|it| !it.starts_with("NOPERM")) {
+            None => return Err(error),
+            // A node that may lack something names this command, or in earlier releases TAKEOVER.
+            Some(reply)
+                if reply.contains("almandine failover")
+                    || reply.contains("TAKEOVER")
+                    || began.elapsed() > FORCE_TIME =>
+            {
+                let reason = reply.split(';').next().unwrap_or(reply);
+                return Ok(Some(reason.to_owned()));
+            }
+            Some(_) => thread::sleep(POLL_INTERVAL),
+        }
+    }
+}
+
+/// Whether the primary can neither serve nor hand over unless an operator acts.
+pub(super) fn is_stuck(deployment: &Deployment, primary: &Node) -> bool {
+    !has_authority(deployment, primary)
+        || primary.health.write_refusal == Some(WriteRefusal::Unconfirmed)
 }
 
 /// Whether the node is accepted as a primary. It may still refuse writes for reasons that a takeover cannot fix.
@@ -148,8 +277,13 @@ fn missing_nodes(deployment: &Deployment) -> Vec<Node> {
         .collect()
 }
 
-fn plan(deployment: &Deployment, flags: &Flags) -> Result<Vec<Repair>> {
-    for node in &deployment.nodes {
+fn plan(deployment: &Deployment, recovery: &Recovery<'_>) -> Result<Vec<Repair>> {
+    // With a quorum, the nodes of other shards take no part.
+    let takes_part = |node: &&Node| {
+        let primary = deployment.primary_of(node).unwrap_or(node);
+        deployment.lacks_quorum() || recovery.concerns(primary)
+    };
+    for node in deployment.nodes.iter().filter(takes_part) {
         match (&node.info, deployment.state(node)) {
             (Ok(_), _) if node.is_suspected => bail!(
                 "{node} is running but cut off from its peers; repair the network, or stop it first"
@@ -162,13 +296,14 @@ fn plan(deployment: &Deployment, flags: &Flags) -> Result<Vec<Repair>> {
             _ => {}
         }
     }
-    let chosen = deployment.find_all(&flags.promote)?;
+    let (chosen, facts) = (deployment.find_all(recovery.promote)?, deployment.facts());
     let mut spares = deployment.nodes.iter().filter(|node| {
-        flags.abandon_lost_shards && node.role == Role::Spare && node.keys() == Some(0)
+        recovery.abandons_lost_shards && node.role == Role::Spare && node.keys() == Some(0)
     });
-    let affected = deployment
-        .primaries()
-        .filter(|primary| deployment.lacks_quorum() || !has_authority(deployment, primary));
+    let affected = deployment.primaries().filter(|primary| {
+        deployment.lacks_quorum()
+            || (recovery.concerns(primary) && !has_authority(deployment, primary))
+    });
     let repairs: Vec<Repair> = affected
         .map(|primary| {
             let survivors = deployment
@@ -181,6 +316,7 @@ fn plan(deployment: &Deployment, flags: &Flags) -> Result<Vec<Repair>> {
                     has_authority(deployment, node),
                     node.offset(),
                     *node == primary,
+                    objection(deployment, &facts, node).is_none(),
                     node.keys(),
                 )
             });
@@ -205,14 +341,32 @@ fn plan(deployment: &Deployment, flags: &Flags) -> Result<Vec<Repair>> {
     }
 }
 
-fn print(deployment: &Deployment, repairs: &[Repair]) {
+/// Returns why a planned step would not promote this replica. In an outage, having the most data comes first.
+fn objection(deployment: &Deployment, facts: &Facts, node: &Node) -> Option<String> {
+    if node.role != Role::Replica {
+        return None;
+    }
+    if deployment.state(node) == State::Differs {
+        return Some(format!("{node} is known to differ from its primary"));
+    }
+    if !node.is_promotable() {
+        return Some(format!("{node} is not meant to be promoted"));
+    }
+    deployment.unfitness(facts, node)
+}
+
+/// With `is_forced`, the survivor of a pair has every committed change.
+fn print(deployment: &Deployment, repairs: &[Repair], is_forced: bool) {
     let missing = missing_nodes(deployment);
     if !missing.is_empty() {
         output::line(format_args!("Missing: {}.", list(&missing)));
-        output::line(
-            "If they can be started with their data, do that instead: it keeps all that they have saved.",
-        );
-        output::line("If they are only cut off, both sides will accept writes.\n");
+        output::line(match deployment.mode {
+            Mode::Standalone => "If the primary has an AOF and can be started, do that instead.",
+            Mode::Group | Mode::Cluster => {
+                "If they can be started with their data, do that instead: it keeps all that they have saved."
+            }
+        });
+        output::line("If they are only cut off, both sides may accept writes.\n");
     }
     let rows = repairs.iter().map(|Repair { primary, action }| {
         let (step, loss) = match action {
@@ -236,7 +390,12 @@ fn print(deployment: &Deployment, repairs: &[Repair]) {
         vec![primary.to_string(), step, loss]
     });
     output::line(output::table(&["SHARD OF", "PLAN", "MAY BE LOST"], rows));
-    if deployment.lacks_quorum() {
+    let facts = deployment.facts();
+    let promoted = repairs.iter().filter_map(Repair::promoted);
+    for reason in promoted.filter_map(|it| objection(deployment, &facts, it)) {
+        output::notice(format_args!("warning: {reason}"));
+    }
+    if deployment.lacks_quorum() && !is_forced {
         output::line(
             "\nThe survivors form a new quorum. Changes of roles, slots and settings that they missed are lost.",
         );
@@ -285,12 +444,36 @@ fn possible_loss(deployment: &Deployment, primary: &Node, promoted: &Node) -> St
         }
         .to_owned();
     }
-    match promoted.number("master_link_down_since_seconds") {
-        _ if promoted.keys() == Some(0) => "ALL KEYS: this node is empty".to_owned(),
-        Some(seconds) => {
-            format!("writes that it had not received when its link broke, {seconds} s ago")
+    match promoted.keys() {
+        Some(0) => "ALL KEYS: this node is empty".to_owned(),
+        _ => describe_loss(promoted),
+    }
+}
+
+/// The survivor cannot know for how long its primary ran after their last contact.
+fn describe_loss(node: &Node) -> String {
+    let seconds = |ms: u64| ms.div_ceil(1000).max(1);
+    match node.health.recency {
+        Recency::Complete => {
+            "nothing, unless a missing node has since acknowledged writes without this one"
+                .to_owned()
         }
-        None => "all writes that it has not received".to_owned(),
+        Recency::Measured { age_ms, silence_ms } => format!(
+            "{} s of writes if the primary stopped when it last answered, and at most the last {} s",
+            seconds(age_ms.saturating_sub(silence_ms)),
+            seconds(age_ms)
+        ),
+        Recency::Loaded { file_age_ms } => format!(
+            "the writes of the last {} s or more: it has not synced since it wrote its files",
+            seconds(file_age_ms)
+        ),
+        // A standalone replica and earlier releases know only when they gave up on the link.
+        Recency::Unknown => match node.number("master_link_down_since_seconds") {
+            Some(seconds) => format!(
+                "the writes that it has not received; its link has been down for at least {seconds} s"
+            ),
+            None => "all writes that it has not received; it cannot tell since when".to_owned(),
+        },
     }
 }
 
@@ -337,15 +520,12 @@ impl Repair {
         }
     }
 
-    fn run(&self, operation: &mut Operation, flags: &Flags) -> Result<()> {
+    fn run(&self, operation: &mut Operation, chosen: &[String]) -> Result<()> {
         let (Action::Promote(node) | Action::Abandon(node)) = &self.action else {
             return Ok(());
         };
         // With a quorum the shard may have failed over by itself. Only the operator's choice overrules that.
-        let is_chosen = operation
-            .deployment
-            .find_all(&flags.promote)?
-            .contains(node);
+        let is_chosen = operation.deployment.find_all(chosen)?.contains(node);
         let serving = |it: &Deployment| {
             it.primaries()
                 .find(|primary| {

@@ -13,7 +13,7 @@ pub struct Flags {
     /// The nodes, by address or ID
     #[arg(
         value_name = "NODE",
-        required_unless_present = "keep",
+        required_unless_present_any = ["keep", "missing"],
         conflicts_with = "keep"
     )]
     nodes: Vec<String>,
@@ -21,6 +21,9 @@ pub struct Flags {
     keep: Keep,
     #[command(flatten)]
     size: Size,
+    /// Stop reporting the members that a replication group has removed by itself, because they stayed down
+    #[arg(long, conflicts_with_all = ["nodes", "keep"])]
+    missing: bool,
     /// Succeed even if none of the nodes is a member, as in a script that is run again
     #[arg(long, conflicts_with = "keep")]
     if_member: bool,
@@ -33,6 +36,9 @@ pub struct Flags {
 
 pub(crate) fn run(flags: &Flags) -> Result<()> {
     let mut operation = Operation::start_with_quorum(&flags.common)?;
+    if flags.missing {
+        return accept_size(&mut operation, flags);
+    }
     let selection = flags.keep.select(&mut operation)?;
     let deployment = &operation.deployment;
     let leaving = [named_members(deployment, flags)?, selection.leaving].concat();
@@ -85,6 +91,24 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     remove_all(&mut operation, &running)?;
     output::line("A removed node joins again if it is started with the same configuration.");
     Ok(())
+}
+
+fn accept_size(operation: &mut Operation, flags: &Flags) -> Result<()> {
+    let is_short = |it: &Deployment| {
+        let mut nodes = it.nodes.iter().filter(|it| !it.is_suspected);
+        it.mode == Mode::Group && nodes.any(|node| node.health.wanted_nodes > Some(it.nodes.len()))
+    };
+    if !is_short(&operation.deployment) {
+        output::line("Nothing to do: no member is missing.");
+        return Ok(());
+    }
+    let size = output::count(operation.deployment.nodes.len(), "node");
+    output::line(format_args!("Plan: keep the group at {size}."));
+    if flags.common.stops_after_plan() {
+        return Ok(());
+    }
+    operation.commit(&["HEALTH", "RESIZE"])?;
+    operation.wait_for("all nodes to accept the size", |it| Ok(!is_short(it)))
 }
 
 /// Skips the nodes that an interrupted run has removed. If no name is a member, a mistake is more likely.
@@ -149,7 +173,7 @@ fn check(deployment: &Deployment, node: &Node) -> Result<()> {
             bail!("{node} seems to be running, but cannot be shut down: {reason}")
         }
         (State::Down, ..) if !node.slots.is_empty() => {
-            bail!("{node} is down, and no replica has taken over; run `almandine recover` first")
+            bail!("{node} is down, and no replica has taken over; run `almandine failover` first")
         }
         (.., Some(primary))
             if !matches!(deployment.state(primary), State::Up | State::NoReplicas) =>

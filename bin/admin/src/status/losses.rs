@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use almandine_cluster::health::{Copies, FatalLoss, Redundancy, StopCause};
+use almandine_cluster::health::{FatalLoss, Redundancy, StopCause};
 use serde::Serialize;
 
 use crate::client::Address;
@@ -25,11 +25,10 @@ struct Outage {
     nodes: BTreeSet<usize>,
 }
 
-pub(super) fn of(deployment: &Deployment) -> Vec<Loss> {
+pub(super) fn of(deployment: &Deployment, redundancy: &Redundancy) -> Vec<Loss> {
     if deployment.mode == Mode::Standalone {
         return Vec::new();
     }
-    let redundancy = redundancy(deployment);
     let mut outages = outages(&deployment.nodes);
     outages.retain(|it| redundancy.keeps_every_shard(|node| it.nodes.contains(&node)));
     let name = |loss: FatalLoss| Loss {
@@ -46,34 +45,6 @@ pub(super) fn of(deployment: &Deployment) -> Vec<Loss> {
 
 fn select(nodes: &[Node], is_wanted: impl Fn(&Node) -> bool) -> impl Iterator<Item = usize> {
     (0..nodes.len()).filter(move |&at| is_wanted(&nodes[at]))
-}
-
-pub(super) fn redundancy(deployment: &Deployment) -> Redundancy {
-    let nodes = &deployment.nodes;
-    let copies = |at: usize| {
-        let primary = &nodes[at];
-        let is_synced =
-            |it: &Node| it.primary.as_ref() == Some(&primary.id) && deployment.is_up(it);
-        let (successors, other_replicas) =
-            select(nodes, is_synced).partition(|&it| nodes[it].is_promotable());
-        Copies {
-            primary: at,
-            successors,
-            other_replicas,
-            required_replicas: primary.required_replicas(),
-            is_durable: primary.is_durable(),
-        }
-    };
-    Redundancy {
-        voters: deployment.voters().count(),
-        running_voters: select(nodes, |it| {
-            it.is_voter() && !it.is_suspected && it.info.is_ok()
-        })
-        .collect(),
-        shards: select(nodes, |it| !it.slots.is_empty())
-            .map(copies)
-            .collect(),
-    }
 }
 
 fn outages(nodes: &[Node]) -> Vec<Outage> {
@@ -94,22 +65,20 @@ fn outages(nodes: &[Node]) -> Vec<Outage> {
 
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.any < self.of.len() {
-            write!(f, "any {} of ", self.any)?;
+        let (nodes, cause) = (output::list(&self.of), self.cause);
+        match (self.any, self.of.len()) {
+            (_, 1) => write!(f, "{nodes} fails")?,
+            (any, all) if any == all => write!(f, "all of {nodes} fail")?,
+            (1, _) => write!(f, "any of {nodes} fails")?,
+            (any, _) => write!(f, "any {any} of {nodes} fail")?,
         }
-        let cause = match self.cause {
-            StopCause::NoQuorum => "no quorum",
-            StopCause::TooFewReplicas => "too few replicas",
-            StopCause::NoSuccessor => "no replica that may take over",
-        };
-        write!(f, "{}, which leaves {cause}.", output::list(&self.of))?;
         if !self.outages.is_empty() {
-            write!(
-                f,
-                " Each of these is enough: {}.",
-                output::list(&self.outages)
-            )?;
+            write!(f, ", as in the loss of {}", self.outages.join(" or "))?;
         }
-        Ok(())
+        f.write_str(match cause {
+            StopCause::NoQuorum => ": no quorum is left.",
+            StopCause::TooFewReplicas => ": too few replicas are left.",
+            StopCause::NoSuccessor => ": no replica may take over.",
+        })
     }
 }

@@ -76,11 +76,12 @@ fn read(flags: &Flags) -> Result<Report> {
     loop {
         let connector = flags.target.connector()?;
         let result = Deployment::survey(&connector, &connector.seed).map(|deployment| {
-            let mut deployment = deployment.rehearsed(&connector);
-            for node in deployment.nodes.iter_mut().filter(|_| flags.rolling) {
-                (node.rehearsal.defects).retain(|it| !IGNORED_WHILE_ROLLING.contains(&it.kind));
+            let deployment = deployment.rehearsed(&connector);
+            let mut facts = deployment.facts();
+            if flags.rolling {
+                facts.ignore(&IGNORED_WHILE_ROLLING);
             }
-            Report::new(&deployment)
+            Report::new(&deployment, &facts)
         });
         if result.as_ref().is_err_and(ErrorReply::is_denial)
             || Instant::now() >= deadline

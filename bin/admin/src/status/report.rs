@@ -3,11 +3,12 @@
 use std::fmt;
 
 pub(crate) use almandine_cluster::health::Health;
+use almandine_cluster::health::{Assessment, Facts};
 use serde::Serialize;
 
 use super::site::{self, SiteReport};
 use super::tolerance::Tolerance;
-use super::warnings::{self, Severity, Warning};
+use super::warnings::{self, Warning};
 use crate::client::Address;
 use crate::deployment::{DatabaseRow, Deployment, Mode, Node, Role, State, Vote};
 use crate::output::count;
@@ -104,25 +105,21 @@ impl fmt::Display for Source {
 }
 
 impl Report {
-    pub(crate) fn new(deployment: &Deployment) -> Report {
-        let warnings = warnings::collect(deployment);
-        let size = size(deployment);
-        let (health, summary) = match warnings
-            .first()
-            .map(|worst| (worst.severity, &worst.message))
-        {
-            Some((Severity::Critical, message)) => {
-                (Health::Unavailable, format!("{message} ({size})"))
-            }
-            Some((Severity::Warning, message)) => (Health::Degraded, format!("{message} ({size})")),
-            Some((Severity::Note, _)) | None => (Health::Healthy, size),
+    /// `facts` are those of `deployment`.
+    pub(crate) fn new(deployment: &Deployment, facts: &Facts) -> Report {
+        let assessment = Assessment::of(facts);
+        let (health, size) = (assessment.health, size(deployment));
+        let summary = match assessment.findings.first() {
+            Some(worst) if health != Health::Healthy => format!("{} ({size})", worst.text),
+            _ => size,
         };
+        let warnings = warnings::collect(deployment, assessment);
         let is_paused = deployment.plan("paused").eq(["1"]);
         Report {
             health,
             summary,
             mode: deployment.mode,
-            tolerance: Tolerance::of(deployment),
+            tolerance: Tolerance::of(deployment, facts),
             source: deployment
                 .primaries()
                 .find_map(Source::of)
@@ -201,8 +198,8 @@ fn row(deployment: &Deployment, node: &Node) -> NodeRow {
             .filter(|limit| *limit > 0),
         tier_bytes: node.number("tier_used_bytes"),
         tier_capacity_bytes: node.number("tier_capacity_bytes"),
-        disk_free_bytes: node.rehearsal.disk.map(|it| it.free),
-        disk_needed_bytes: node.rehearsal.disk.map(|it| it.needed),
+        disk_free_bytes: node.health.vitals.disk.map(|it| it.free),
+        disk_needed_bytes: node.health.vitals.disk.map(|it| it.needed),
         endpoint_clients: node.number("endpoint_clients"),
         vote: node.vote,
     }

@@ -2,11 +2,11 @@
 
 use std::fmt;
 
-use almandine_cluster::health::{self, Place};
+use almandine_cluster::health::{self, Facts};
 use serde::Serialize;
 
 use super::losses::{self, Loss};
-use crate::deployment::{Deployment, Mode};
+use crate::deployment::Deployment;
 use crate::output;
 
 const UNKNOWN_LIMITS: &str = "CONFIG GET is denied, so the following holds only with the default min-insync, \
@@ -22,23 +22,13 @@ pub(crate) struct Tolerance {
 }
 
 impl Tolerance {
-    pub(super) fn of(deployment: &Deployment) -> Tolerance {
-        let places = Vec::from_iter(deployment.nodes.iter().map(|it| Place {
-            host: &it.address.host,
-            zone: it.zone.as_deref(),
-        }));
-        let redundancy = losses::redundancy(deployment);
-        let mut survived = health::Tolerance::of(&deployment.facts(), &redundancy, &places);
-        if deployment.mode == Mode::Standalone {
-            survived = survived.ruled_out("standalone nodes do not fail over automatically");
-        } else if deployment.rival_primaries().is_some() {
-            survived = survived.ruled_out("the deployment has split");
-        }
+    pub(super) fn of(deployment: &Deployment, facts: &Facts) -> Tolerance {
+        let redundancy = facts.redundancy();
         Tolerance {
-            survived,
-            fatal_losses: losses::of(deployment),
+            survived: health::Tolerance::of(facts, &redundancy),
+            fatal_losses: losses::of(deployment, &redundancy),
             assumes_defaults: (deployment.nodes.iter())
-                .any(|it| it.info.is_ok() && it.param("min-insync").is_none()),
+                .any(|it| it.info.is_ok() && !it.has_report && it.param("min-insync").is_none()),
         }
     }
 
@@ -46,7 +36,7 @@ impl Tolerance {
         /// Each shard can have its own.
         const SHOWN: usize = 4;
         if !self.fatal_losses.is_empty() {
-            output::line("Even with a copy of every shard left, writes stop after the loss of:");
+            output::line("Writes stop until a node returns or an operator acts, if:");
         }
         for loss in self.fatal_losses.iter().take(SHOWN) {
             output::line(format_args!("  {loss}"));

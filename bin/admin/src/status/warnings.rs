@@ -1,13 +1,13 @@
-//! The problems that `status` detects, and their remedies.
+//! The findings that `status` prints: those of the verdict, and notes about what harms no client.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
-use almandine_cluster::health::{Health, Subject, VOTERS_MIN, assess};
+use almandine_cluster::health::{Assessment, Health};
 use serde::Serialize;
 
-use crate::deployment::{Deployment, Mode, Node, Role, State};
-use crate::output::{count, list};
+use crate::deployment::{Deployment, Node, Role};
+use crate::output::list;
 
 const CERTIFICATE_MARGIN_S: u64 = 14 * 24 * 3600;
 
@@ -81,6 +81,11 @@ const NODE_RULES: &[NodeRule] = &[
         applies: |node| node.refuses_rehearsal,
     },
     NodeRule {
+        message: "lags and refused writes can go unnoticed, because HEALTH REPORT is denied or unknown",
+        remedy: "Allow this user to run HEALTH, and finish any upgrade.",
+        applies: |node| node.get("almandine_version").is_some() && !node.has_report,
+    },
+    NodeRule {
         message: "some checks were skipped, because CONFIG GET is denied",
         remedy: "For all checks, use a user that may run CONFIG GET, which also reveals passwords.",
         applies: |node| node.info.is_ok() && node.config.is_none(),
@@ -103,19 +108,21 @@ fn has_diverged(deployment: &Deployment, replica: &Node) -> bool {
     })
 }
 
-/// Returns all problems, the most severe first.
-pub(super) fn collect(deployment: &Deployment) -> Vec<Warning> {
-    if let Some(warning) = two_primaries(deployment).or_else(|| still_forming(deployment)) {
-        return vec![warning];
+/// Returns all findings, the most severe first.
+pub(super) fn collect(deployment: &Deployment, assessment: Assessment) -> Vec<Warning> {
+    let found = Vec::from_iter(assessment.findings.into_iter().map(|it| Warning {
+        severity: match it.health {
+            Health::Unavailable => Severity::Critical,
+            Health::Degraded => Severity::Warning,
+            Health::Healthy => Severity::Note,
+        },
+        message: it.text,
+        remedy: it.remedy,
+    }));
+    if assessment.is_conclusive {
+        return found;
     }
-    let mut checks = Checks {
-        deployment,
-        found: findings(deployment),
-    };
-    if deployment.spare_voters(|_| false) == Some(0) && deployment.nodes.len() < VOTERS_MIN {
-        let message = "automatic failover needs three nodes".to_owned();
-        checks.add(message, "Add a node. With --witness it holds no data.");
-    }
+    let mut checks = Checks { deployment, found };
     checks.consistency();
     checks.zones();
     for rule in NODE_RULES {
@@ -124,89 +131,7 @@ pub(super) fn collect(deployment: &Deployment) -> Vec<Warning> {
             checks.add(format!("{} on {nodes}", rule.message), rule.remedy);
         }
     }
-    checks.found.sort_by_key(|warning| warning.severity);
     checks.found
-}
-
-/// Reports a deployment that has split. The seed's view of the other nodes means nothing then.
-fn two_primaries(deployment: &Deployment) -> Option<Warning> {
-    let [old, new] = deployment.rival_primaries()?;
-    Some(Warning {
-        severity: Severity::Critical,
-        message: format!(
-            "two primaries accept writes, {new} and {old}; those to {old} will be quarantined when the nodes meet"
-        ),
-        remedy: "Keep clients away from the side whose writes will be quarantined, or stop its nodes. Then repair the network.",
-    })
-}
-
-/// Names what a new deployment waits for. All other symptoms follow from that.
-fn still_forming(deployment: &Deployment) -> Option<Warning> {
-    let message = if let Some(primary) = deployment.primaries().next() {
-        let seeds = primary
-            .get("group_missing_seeds")
-            .filter(|_| deployment.state(primary) == State::Waiting)?;
-        format!("the new group is waiting for these seeds: {seeds}")
-    } else {
-        let size = |it: &Node| {
-            Some(
-                it.numeric_param("cluster-primaries")?
-                    * (it.numeric_param("cluster-replicas")? + 1),
-            )
-        };
-        let joined = deployment
-            .nodes
-            .iter()
-            .filter(|it| it.role != Role::Witness)
-            .count();
-        let wanted = deployment
-            .nodes
-            .iter()
-            .find_map(size)
-            .filter(|&it| it > joined)?;
-        format!(
-            "the new cluster is waiting for {}",
-            count(wanted - joined, "more node")
-        )
-    };
-    let remedy = "Start the missing nodes. If they are running, compare their cluster-seeds and cluster-secret, and check the bus ports.";
-    Some(Warning {
-        severity: Severity::Critical,
-        message,
-        remedy,
-    })
-}
-
-fn findings(deployment: &Deployment) -> Vec<Warning> {
-    let (nodes, facts) = (&deployment.nodes, deployment.facts());
-    let describe = |node: &Node, problem| {
-        let mut message = format!("{} {node} {problem}", node.role);
-        if let (State::Unreachable, Err(reason)) = (deployment.state(node), &node.info) {
-            message += &format!(": {reason}");
-        } else if !node.slots.is_empty() && deployment.mode == Mode::Cluster {
-            message += &format!(", which affects {}", count(node.slots.len(), "slot"));
-        }
-        message
-    };
-    let found = assess(&facts, |names| list(names)).into_iter();
-    Vec::from_iter(found.map(|it| Warning {
-        severity: match it.health {
-            Health::Unavailable => Severity::Critical,
-            Health::Degraded => Severity::Warning,
-            Health::Healthy => Severity::Note,
-        },
-        message: match it.subject {
-            Subject::Node(index) => describe(&nodes[index], it.text),
-            Subject::Slots => format!("{} {}", it.text, count(facts.unowned_slots, "slot")),
-            Subject::Quorum | Subject::Defect | Subject::Deployment => it.text,
-        },
-        remedy: match it.subject {
-            Subject::Slots if deployment.standby().is_some() => {
-                "A standby receives its slots as its shards sync with the source."
-            }
-            _ => it.remedy,
-        },
-    }))
 }
 
 struct Checks<'a> {
@@ -279,8 +204,8 @@ impl Checks<'_> {
             .any(|node| node.number("settings_differing_nodes") > Some(0))
         {
             self.add(
-                "users, functions or parameters differ between nodes".to_owned(),
-                "Share them with CLUSTER SETTINGS, so that a failover does not change them.",
+                "users or function libraries differ between nodes".to_owned(),
+                "CLUSTER SETTINGS DIFF names the nodes. Share them with CLUSTER SETTINGS, so that all nodes have the same.",
             );
         }
         if deployment.plan("paused").eq(["1"]) {
@@ -292,7 +217,7 @@ impl Checks<'_> {
         for reason in deployment.plan("blocked") {
             self.add(
                 reason.to_owned(),
-                "Add what is missing, or change the layout with `almandine scale`.",
+                "Repair the findings above, add the missing nodes, or change the layout with `almandine scale`.",
             );
         }
         let slots = || deployment.primaries().map(|node| node.slots.len());

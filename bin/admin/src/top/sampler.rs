@@ -109,7 +109,7 @@ impl Sampler {
         self.trends.traffic.push(total.input + total.output);
         Snapshot {
             taken: Instant::now(),
-            report: Report::new(&self.deployment),
+            report: Report::new(&self.deployment, &self.deployment.facts()),
             readings,
             total,
             clients: nodes

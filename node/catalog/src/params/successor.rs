@@ -15,12 +15,14 @@ pub enum Successor {
     Limit,
     /// The feature must be on if it is on at the primary.
     Enabled,
+    /// A list that must have each word of the primary's.
+    Includes,
     /// The keywords, weakest first. The successor's must be at least as strong.
     Ranked(&'static [&'static str]),
 }
 
 impl Param {
-    /// Returns the numbers that must be at least as large on a successor, or none if the value must be equal. Returns
+    /// Returns the numbers that must be at least as large on a successor, or none if the texts are compared. Returns
     /// `None` if the value is not compared, or does not apply with these `params`.
     pub fn successor_sizes(&self, params: &Params) -> Option<Vec<u64>> {
         let applies = match self.name {
@@ -30,7 +32,8 @@ impl Param {
             "endpoint-port" | "endpoint-tls-port" => params.has_endpoint(),
             "appendfsync" => params.appendonly,
             "save" => !params.appendonly,
-            "tls-port" => true,
+            "tls-port" | "token-issuer" => true,
+            name if name.starts_with("token-") => params.accepts_tokens(),
             name => !name.starts_with("tls-") || params.tls_port != 0,
         };
         let text = || String::from_utf8_lossy(&self.get(params)).into_owned();
@@ -38,7 +41,7 @@ impl Param {
         Some(match self.successor {
             _ if !applies => return None,
             Successor::Free | Successor::Rehearsed => return None,
-            Successor::Equal => Vec::new(),
+            Successor::Equal | Successor::Includes => Vec::new(),
             Successor::AtLeast => numbers(&text()),
             Successor::Limit => numbers(&text()).into_iter().map(limit).collect(),
             Successor::Enabled => vec![u64::from(!["", "0", "no"].contains(&text().as_str()))],
@@ -74,7 +77,8 @@ mod tests {
                 continue;
             };
             assert!(param.support == Support::Works && !param.is_secret);
-            assert_eq!(sizes.is_empty(), param.successor == Successor::Equal);
+            let is_text = matches!(param.successor, Successor::Equal | Successor::Includes);
+            assert_eq!(sizes.is_empty(), is_text);
         }
     }
 

@@ -9,7 +9,7 @@
 use almandine_storage::types::time_series::DuplicatePolicy;
 
 use crate::events::Class;
-use crate::params::Successor::{AtLeast, Enabled, Equal, Free, Limit, Ranked, Rehearsed};
+use crate::params::Successor::{AtLeast, Enabled, Equal, Free, Includes, Limit, Ranked, Rehearsed};
 use crate::params::Support;
 use crate::params::Support::{Inert, Refused, Works};
 use crate::params::compound::{
@@ -149,10 +149,10 @@ parameters! {
         sanitize_dump_payload: &'static str = "no", Choice(&["no", "yes", "clients"]), Live, Inert("payloads are always validated"), Free, "Fully validate RESTORE payloads.";
     }
     "Token login" {
-        token_issuer: Vec<String> = "", Words::ANY, Startup, Works, Enabled, "Issuers (`iss`) whose JSON Web Tokens may take the place of a password. They must share their signing keys. Empty disables token login.";
-        token_audience: Vec<String> = "", Words::ANY, Startup, Works, Free, "Audiences (`aud`), of which a token must have one.";
-        token_user_claim: Vec<String> = "sub", Words::ANY, Startup, Works, Free, "Claims, of which one must name the user for the ACL rule `token`.";
-        token_required_claims: Vec<String> = "", Words::CLAIMS, Startup, Works, Free, "Conditions of the form `claim=value` for every token. Of several values for one claim, any will do. `claim=` means that the claim is absent.";
+        token_issuer: Vec<String> = "", Words::ANY, Startup, Works, Includes, "Issuers (`iss`) whose JSON Web Tokens may take the place of a password. They must share their signing keys. Empty disables token login.";
+        token_audience: Vec<String> = "", Words::ANY, Startup, Works, Includes, "Audiences (`aud`), of which a token must have one.";
+        token_user_claim: Vec<String> = "sub", Words::ANY, Startup, Works, Includes, "Claims, of which one must name the user for the ACL rule `token`.";
+        token_required_claims: Vec<String> = "", Words::CLAIMS, Startup, Works, Equal, "Conditions of the form `claim=value` for every token. Of several values for one claim, any will do. `claim=` means that the claim is absent.";
         token_keys_file: String = "", Text::ANY, Startup, Works, Free, "File with the issuer's public keys, as a JWK set. Changes apply without a restart. If empty, the keys come from the discovery document.";
         token_discovery_url: String = "", Text::ANY, Startup, Works, Free, "HTTPS URL of the OpenID discovery document. If empty, it is the first issuer followed by `/.well-known/openid-configuration`.";
         token_ca_cert_file: String = "", Text::ANY, Startup, Works, Free, "PEM file of the CAs that are trusted for the discovery document and its keys. If empty, those of the operating system are.";

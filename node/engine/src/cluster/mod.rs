@@ -244,6 +244,12 @@ impl ClusterView {
                 .is_some_and(|shard| !shard.slots.is_empty())
     }
 
+    /// Returns `None` unless this node is a primary with keys at one of two sites.
+    pub(crate) fn is_primary_at_standby(&self) -> Option<bool> {
+        let site = self.topology.site()?;
+        (self.topology.is_primary(self.myself) && self.serves_keys()).then(|| site.is_standby())
+    }
+
     /// Returns `None` unless a switch has stopped the writes of this node's shard.
     pub fn drain_state(&self) -> Option<DrainState> {
         let switch = &self.topology.site()?.switch;

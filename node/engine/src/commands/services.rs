@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use almandine_acl::{Accounts, Event};
 use almandine_catalog::params::Params;
-use almandine_cluster::health::{Capabilities, UserLogins};
+use almandine_cluster::health::{Capabilities, NodeHealth, UserLogins};
 use almandine_cluster::site::Report;
 use almandine_cluster::topology::{Change, Site};
 use almandine_datatypes::{Heap, Memory};
@@ -29,7 +29,7 @@ use crate::node::persistence::PersistenceStatus;
 use crate::node::rehearsals::Rehearsals;
 use crate::node::role::RoleChange;
 use crate::node::{DebugFlags, Mode, Node, ProcessContext};
-use crate::report::{Shared, Source};
+use crate::report::{NodeReport, Shared, Source};
 use crate::stats::{Baseline, Stats};
 
 impl Heap for Node {
@@ -78,6 +78,16 @@ impl<'a> Services<'a> {
 
     pub(crate) fn site_report(self, view: &ClusterView) -> Report {
         self.0.site_report(view)
+    }
+
+    pub(crate) fn health(self) -> NodeHealth {
+        NodeReport::collect(self.0).own
+    }
+
+    /// Whether this node, or another primary of its site, has found that the standby could not take over.
+    pub(crate) fn knows_of_unfit_standby(self) -> bool {
+        let is_reported = |it: &Cluster| it.detector.get().availability.has_unfit_standby;
+        self.0.has_unfit_standby() || self.cluster().is_some_and(is_reported)
     }
 
     pub(crate) fn capabilities(self) -> Capabilities {

@@ -569,7 +569,7 @@ pub(super) fn check_writable(
         return Err(NO_REPLICAS);
     }
     if core.role.is_read_only() || core.role.rejects_writes() {
-        return Err(CommandError::READ_ONLY);
+        return Err(super::consistency::read_only_error(core));
     }
     Ok(())
 }

@@ -16,6 +16,12 @@ use crate::cluster::ClusterView;
 use crate::cluster::errors::redirection_error;
 use crate::commands::{Command, table};
 
+/// A write on a primary without a lease. It starts like the error of a replica, which makes clients look for the primary.
+const NOT_SERVING: CommandError = CommandError::new(
+    "READONLY You can't write against a read only replica. This node is waiting for others before it serves as the primary; see `almandine status`.",
+)
+.because(Cause::ReadOnly);
+
 /// Flags of the commands whose reply depends on the dataset.
 const ACCESSES_DATA: Flags = Flags::READONLY
     .union(Flags::WRITE)
@@ -244,7 +250,7 @@ pub(super) fn check_read_barrier(
             &session.client,
         )),
         // Client libraries look for another primary when they see this error.
-        ReadBarrier::NoLease if may_write => Err(CommandError::READ_ONLY),
+        ReadBarrier::NoLease if may_write => Err(NOT_SERVING),
         ReadBarrier::NoLease => Err(NO_LEASE),
         ReadBarrier::UnconfirmedWrites => Err(UNCONFIRMED),
         ReadBarrier::GroupReplica if session.is_readonly => Ok(()),
@@ -261,6 +267,16 @@ pub(super) fn check_read_barrier(
             })
         }
         ReadBarrier::GroupReplica => Ok(()),
+    }
+}
+
+/// A restarted primary acts as a replica until it may serve, but `almandine status` lists it as the primary.
+pub(super) fn read_only_error(core: &Core) -> CommandError {
+    let view = core.cluster.cluster_view();
+    let is_following = view.is_some_and(|it| it.replicates_external());
+    match core.role.rejects_writes() || (core.role.is_fenced() && !is_following) {
+        true => NOT_SERVING,
+        false => CommandError::READ_ONLY,
     }
 }
 

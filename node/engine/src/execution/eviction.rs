@@ -298,6 +298,23 @@ pub(super) fn ignores_maxmemory(core: &Core) -> bool {
     core.role.is_replica() && core.params.replica_ignore_maxmemory
 }
 
+/// Whether no key may be evicted, now or after more writes of the same kind.
+pub(super) fn cannot_evict(core: &Core) -> bool {
+    match core.params.maxmemory_policy {
+        Policy::NoEviction => true,
+        policy => policy.only_volatile() && core.keyspace.dbs.iter().all(|db| db.expires() == 0),
+    }
+}
+
+/// Whether [`Eviction::evict_for_request`] would find nothing to free.
+pub(super) fn is_out_of_memory(core: &Core) -> bool {
+    let is_empty = || core.keyspace.dbs.iter().all(|db| db.is_empty());
+    excess(core) > 0
+        && (cannot_evict(core) || is_empty())
+        && core.node.tier.as_ref().is_none_or(|it| it.is_exhausted())
+        && !tolerates_blessed_excess(core)
+}
+
 /// Whether the excess is tolerated because of keys protected by BLESS, as in Redis.
 fn tolerates_blessed_excess(core: &Core) -> bool {
     core.params.maxmemory_policy != Policy::NoEviction

@@ -1,9 +1,11 @@
 //! The command thread's periodic work: timeouts, suspended scripts and searches, active expiry, client eviction and
 //! statistics.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::blocked_clients::finish_wait;
+use super::eviction::{cannot_evict, is_out_of_memory};
 use super::script_journal::journal_scripts;
 use super::{Core, Engine};
 use crate::node::effects::{Effect, PersistenceRequest};
@@ -60,6 +62,7 @@ impl Engine {
         self.continue_background_work();
         // Client and replica buffers can grow without any write.
         self.eviction.check_maxmemory(&mut self.core);
+        self.publish_limits();
         super::tier::spilling::tick(&mut self.core);
         self.client_eviction.evict_clients(&mut self.core);
         if self.core.registries.blocked.acknowledgement_count() > 0 {
@@ -84,6 +87,14 @@ impl Engine {
             .node
             .persistence
             .set_changes(self.core.keyspace.changes.total);
+    }
+
+    /// Lets the node's report see the refusals that depend on the state of this thread.
+    fn publish_limits(&self) {
+        let (core, limits) = (&self.core, &self.core.node.engine_limits);
+        limits.cannot_evict.store(cannot_evict(core), Relaxed);
+        (limits.is_out_of_memory).store(is_out_of_memory(core), Relaxed);
+        (limits.is_restoring).store(core.registries.restore.is_held(), Relaxed);
     }
 
     /// Whether [`Engine::continue_background_work`] should be called after the pending requests.

@@ -8,6 +8,7 @@ use almandine_cluster::health::{Capabilities, TierVitals, UserLogins};
 use almandine_cluster::topology::{AckMode, MirrorState, Site};
 use almandine_cluster::view::Verdict;
 use almandine_journal::replication::requirements;
+use almandine_resources::moment::now_ms;
 
 use super::Node;
 use crate::cluster::Cluster;
@@ -42,6 +43,7 @@ impl Node {
         own.forwarded_clients = params
             .has_endpoint()
             .then(|| (self.clients.count() as u64).saturating_sub(own.clients.0));
+        own.time_ms = Some(now_ms());
         own.disk = self.rehearsals.disk();
         own.indexes = self.indexes.count.load(Relaxed);
         // A rebuild after loading is reported without a comparison.

@@ -90,6 +90,11 @@ impl Node {
         self.record_own(|node| Event::Pause { node, took_ms });
     }
 
+    pub fn record_removal(&self, node: NodeId) {
+        let node = self.address_of(node);
+        self.record(now_ms().unsigned_abs(), Event::Removal { node });
+    }
+
     pub fn record_site_role(&self, site: &Site) {
         let event = Event::Site {
             role: site.role,

@@ -4,9 +4,11 @@ pub mod alarm;
 pub mod audit;
 mod capabilities;
 pub mod effects;
+mod engine_limits;
 pub mod file_locks;
 pub mod incidents;
 mod inherited_limit;
+pub mod lag;
 pub mod lazyfree;
 pub mod login;
 pub mod persistence;
@@ -43,9 +45,11 @@ use parking_lot::Mutex;
 
 use self::audit::Audit;
 use self::effects::{Effect, EffectSink, Shutdown};
+use self::engine_limits::EngineLimits;
 use self::file_locks::FileLocks;
 use self::incidents::Incidents;
 use self::inherited_limit::InheritedLimit;
+use self::lag::Lag;
 use self::lazyfree::Lazyfree;
 use self::persistence::PersistenceStatus;
 use self::progress::Progress;
@@ -122,6 +126,10 @@ pub struct Node {
     pub incidents: Incidents,
     /// Set by the engine, and reported to peers by other threads.
     inherited: InheritedLimit,
+    /// Likewise.
+    pub(crate) engine_limits: EngineLimits,
+    /// Sampled by `RehearsalActor`, and by each report.
+    pub lag: Lag,
 }
 
 /// The mode in which a node runs.
@@ -289,6 +297,8 @@ impl Node {
             rehearsals: Rehearsals::default(),
             incidents: Incidents::default(),
             inherited: InheritedLimit::default(),
+            engine_limits: EngineLimits::default(),
+            lag: Lag::default(),
         }
     }
 
@@ -314,6 +324,8 @@ impl Node {
     #[must_use]
     pub fn with_users(self, acl: AclSnapshot) -> Self {
         let accounts = Accounts::from_snapshot(acl);
+        let fingerprint = almandine_acl::file::fingerprint(&self.params());
+        self.rehearsals.set_acl_file(fingerprint);
         Node { accounts, ..self }
     }
 

@@ -11,6 +11,8 @@ use parking_lot::Mutex;
 
 use super::Node;
 
+/// An impairment is reported once it has lasted this long.
+const REPORT_MS: u64 = 3000;
 /// A command that keeps using the CPU is tolerated for this multiple of `cluster-stall-timeout`.
 const COMPUTING_FACTOR: u64 = 4;
 /// A thread counts as computing if it has used at least 1/N of a core. The threshold is low because the host may be
@@ -113,13 +115,23 @@ impl Node {
     /// The impairment that health checks and INFO show. A stall under `REPORT_MS` is just a slow command, and must not
     /// make a load balancer react. `Isolated` means that this primary's replicas are running but cannot reach it.
     pub fn reported_impairment(&self) -> Option<Impairment> {
-        const REPORT_MS: u64 = 3000;
         let is_isolated = self
             .cluster
             .as_ref()
             .is_some_and(|cluster| cluster.detector.get().availability.is_isolated);
         self.impairment(REPORT_MS)
             .or(is_isolated.then_some(Impairment::Isolated))
+    }
+
+    /// Whether the reported impairment holds writes back. A failing tier only fails the commands that need a cold value.
+    pub(crate) fn is_too_impaired_to_write(&self) -> bool {
+        match self.reported_impairment() {
+            Some(Impairment::Disk) => {
+                let stored_at = self.progress.disk_ms.load(Ordering::Relaxed);
+                self.uptime_ms().saturating_sub(stored_at) >= REPORT_MS
+            }
+            impairment => impairment.is_some(),
+        }
     }
 
     /// Whether a command thread of a cluster or replication group member is stuck beyond `cluster-stall-timeout`. A

@@ -9,6 +9,7 @@ use almandine_cluster::id::NodeId;
 use arc_swap::ArcSwap;
 
 use super::Node;
+use crate::cluster::Cluster;
 
 #[derive(Debug, Default)]
 pub struct Rehearsals {
@@ -18,6 +19,8 @@ pub struct Rehearsals {
     latest: ArcSwap<Outcome>,
     /// Measured at the start of a rehearsal, whose comparisons use it.
     disk: ArcSwap<Option<DiskVitals>>,
+    /// The fingerprint of `aclfile` when the node last read or wrote it.
+    acl_file: ArcSwap<Option<String>>,
 }
 
 #[derive(Debug, Default)]
@@ -65,6 +68,14 @@ impl Rehearsals {
         self.disk.store(Arc::new(disk));
     }
 
+    pub fn acl_file(&self) -> Arc<Option<String>> {
+        self.acl_file.load_full()
+    }
+
+    pub(crate) fn set_acl_file(&self, fingerprint: Option<String>) {
+        self.acl_file.store(Arc::new(fingerprint));
+    }
+
     /// Starts a rehearsal, and returns its number.
     pub fn start(&self) -> u64 {
         self.started.fetch_add(1, Ordering::SeqCst) + 1
@@ -94,6 +105,17 @@ impl Node {
         self.replication.is_replica()
             && (self.indexes.is_rebuilding.load(Ordering::Relaxed)
                 || latest.defects.iter().any(|it| it.kind.is_harmful()))
+    }
+
+    /// Whether this node is a primary, and has found that its shard at the standby could not take over.
+    pub fn has_unfit_standby(&self) -> bool {
+        let latest = self.rehearsals.latest.load();
+        let view = self.cluster.as_ref().map(Cluster::cluster_view);
+        view.and_then(|it| it.is_primary_at_standby())
+            .is_some_and(|is_at_standby| {
+                let mut defects = latest.defects.iter();
+                defects.any(|it| it.kind.rules_out_standby(is_at_standby))
+            })
     }
 
     /// Whether the planner could promote this replica before any rehearsal has compared it with its primary.

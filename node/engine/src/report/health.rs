@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use almandine_audit::AuditLog;
 use almandine_cluster::defect::{Defect, DefectKind};
-use almandine_cluster::health::DiskVitals;
+use almandine_cluster::health::{DiskVitals, Fitness};
 use almandine_cluster::view::Verdict;
 use almandine_journal::replication::LinkState;
 
@@ -31,6 +31,9 @@ pub struct Health {
     pub is_primary_compared: Option<bool>,
     /// `None` without another site.
     pub is_site_compared: Option<bool>,
+    /// See [`NodeHealth`](almandine_cluster::health::NodeHealth).
+    pub successor: Option<Fitness>,
+    pub standby: Option<Fitness>,
     /// Empty without an audit log.
     pub audit_counters: Vec<Figure>,
     /// Empty without token login.
@@ -50,10 +53,24 @@ impl Health {
         }
         defects.extend(security(shared, now_ms));
         defects.extend(latest.defects.iter().cloned());
-        defects.truncate(DEFECTS_MAX);
         for defect in &mut defects {
             defect.text = field_text(&defect.text);
         }
+        let view = shared.cluster_view;
+        // A witness has no shard.
+        let primary = view.and_then(|it| it.shard_id().and(it.primary()));
+        let is_compared = primary.is_none() || latest.compared_with == primary;
+        let is_replica = view.map_or(node.replication.is_replica(), |_| primary.is_some());
+        let successor = is_replica.then(|| {
+            let harmful = defects.iter().filter(|it| it.kind.impairs_reporter());
+            Fitness::new(harmful.take(DEFECTS_MAX), is_compared)
+        });
+        let is_at_standby = view.and_then(ClusterView::is_primary_at_standby);
+        let standby = is_at_standby.map(|is_at_standby| {
+            let harmful = (defects.iter()).filter(|it| it.kind.rules_out_standby(is_at_standby));
+            Fitness::new(harmful.take(DEFECTS_MAX), latest.has_compared_sites)
+        });
+        defects.truncate(DEFECTS_MAX);
         let validity = node.tls.current().and_then(|it| it.first_to_expire);
         Health {
             rehearsals: latest.number,
@@ -61,9 +78,10 @@ impl Health {
             certificate_expiry: validity.map(|it| it.not_after),
             disk: node.rehearsals.disk(),
             fence_obstacle: latest.fence_obstacle.as_deref().map(field_text),
-            is_primary_compared: (shared.cluster_view.and_then(ClusterView::primary))
-                .filter(|_| announced::is_promotable(shared.params))
-                .map(|primary| latest.compared_with == Some(primary)),
+            is_primary_compared: (primary.is_some() && announced::is_promotable(shared.params))
+                .then_some(is_compared),
+            successor,
+            standby,
             is_site_compared: (shared.cluster_view.and_then(|it| it.topology.site()))
                 .map(|_| latest.has_compared_sites),
             audit_counters: node.audit.log.iter().flat_map(audit_counters).collect(),

@@ -50,8 +50,6 @@ pub struct Members {
     pub is_cut_off_from_primary: bool,
     /// Failovers observed since this node started.
     pub failovers: Failovers,
-    /// Whether this node is a durable primary that refuses writes, because fewer than `min-insync` nodes are in sync.
-    pub lacks_replicas: bool,
     pub topology: Arc<Topology>,
     pub voters: Voters,
     /// The availability zones that nodes have announced.
@@ -160,11 +158,6 @@ impl Members {
             is_cut_off_from_primary: is_cut_off_from_primary(shared, cluster_view, &observations),
             failovers: Failovers::clone(&observations.detector.failovers),
             zones: observations.config.zones.clone(),
-            lacks_replicas: is_primary
-                && cluster_view.serves_keys()
-                && cluster_view
-                    .in_sync_count
-                    .is_some_and(|count| count < shared.params.min_insync as usize),
             topology: cluster_view.topology.clone(),
             voters: cluster_view.voters.clone(),
         })

@@ -20,6 +20,7 @@ pub mod health;
 pub mod keyspace;
 pub mod members;
 pub mod memory;
+mod node_health;
 pub mod persistence;
 pub mod progress;
 pub mod replication;
@@ -29,12 +30,14 @@ pub mod settings;
 pub mod site;
 pub mod tier;
 pub mod tls;
+mod write_refusal;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use almandine_catalog::params::Params;
 use almandine_cluster::failover::Impairment;
+use almandine_cluster::health::NodeHealth;
 use almandine_cluster::id::MigrationId;
 use almandine_cluster::incident::Incident;
 use almandine_platform::process::CpuTime;
@@ -146,6 +149,8 @@ pub struct NodeReport {
     pub progress: Progress,
     pub tier: Option<tier::Tier>,
     pub params: Arc<Params>,
+    /// What the node tells `almandine status` and the consoles. Every verdict rests on it.
+    pub own: NodeHealth,
 }
 
 /// Whether a report includes latency distributions, which are expensive to collect.
@@ -190,7 +195,7 @@ impl NodeReport {
             cluster_view: cluster_view.as_deref(),
         };
         let now_ms = now_ms();
-        NodeReport {
+        let mut report = NodeReport {
             server: Server::collect(shared, now_ms),
             persistence: Persistence::collect(shared, node.persistence.changes()),
             replication: Replication::collect(shared),
@@ -206,7 +211,10 @@ impl NodeReport {
             progress: Progress::collect(shared),
             tier: tier::Tier::collect(node),
             params: params.clone(),
-        }
+            own: NodeHealth::default(),
+        };
+        report.own = node_health::collect(shared, &report);
+        report
     }
 }
 

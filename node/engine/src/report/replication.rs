@@ -22,7 +22,7 @@ pub struct Replication {
     pub upstream: Option<Upstream>,
     /// The link is new, and the replica is still stale, or outside the in-sync set of a pair. INFO shows the link as
     /// down, because scripts take `up` to mean that the replica can be promoted.
-    awaits_eligibility: bool,
+    pub(super) awaits_eligibility: bool,
     /// How this replica is known to differ from its primary.
     pub mismatch: Option<Mismatch>,
     /// An earlier mismatch, which is reported in either role.
@@ -84,6 +84,8 @@ pub struct Group {
     pub epoch: u64,
     /// Number of members.
     pub nodes: u64,
+    /// The size that the Raft log has recorded, or 0. Only a group of more than three has one.
+    pub size: u64,
     /// Number of voters.
     pub voters: u64,
     /// How many more voters can fail before the quorum is lost.
@@ -338,6 +340,7 @@ impl Group {
             leader: voters.leader,
             epoch: shard.map_or(0, |shard| shard.epoch),
             nodes: cluster_view.topology.members().len() as u64,
+            size: (cluster_view.topology.group_size()).map_or(0, |(_, size)| size.members),
             voters: voters.voters.len() as u64,
             missing_seeds,
             spare_voters: availability.spare_voters as u64,
@@ -356,6 +359,7 @@ impl Group {
         out.numbers(&[
             ("group_epoch", self.epoch),
             ("group_nodes", self.nodes),
+            ("group_recorded_size", self.size),
             ("group_voters", self.voters),
             ("group_spare_voters", self.spare_voters),
         ]);

@@ -9,7 +9,7 @@ pub struct SharedSettings {
     pub revision: u64,
     /// Number of settings that this node has failed to apply.
     pub unapplied: u64,
-    /// Number of nodes for which CLUSTER SETTINGS DIFF reports a difference.
+    /// Number of nodes that have other users or function libraries, or cannot apply a setting.
     pub differing_nodes: u64,
 }
 
@@ -20,10 +20,12 @@ impl SharedSettings {
         let cluster = shared.node.cluster.as_ref()?;
         let members = view.topology.members().keys();
         let differences = members.filter_map(|&node| cluster.differences(view.myself, node));
+        // Nodes may differ in many parameters. The rehearsal compares those that clients would notice.
+        let differing = differences.filter(|names| names.iter().any(|it| *it != "parameters"));
         Some(SharedSettings {
             revision: view.topology.settings().revision,
             unapplied: cluster.settings.get().unapplied.len() as u64,
-            differing_nodes: differences.filter(|names| !names.is_empty()).count() as u64,
+            differing_nodes: differing.count() as u64,
         })
     }
 

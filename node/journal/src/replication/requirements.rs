@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use almandine_catalog::params::{Params, Policy, TABLE};
+use almandine_catalog::params::{Params, Policy, Successor, TABLE};
 use almandine_cluster::health::{Capabilities, Parameter, UserLogins};
 
 /// More users that an earlier release has counted are reported as this many.
@@ -16,6 +16,8 @@ pub struct IndexStatus {
     pub is_rebuilding: AtomicBool,
     /// Whether any is being built, also a new one.
     pub is_building: AtomicBool,
+    /// Whether any does not fit into memory, and refuses its queries.
+    pub has_failed: AtomicBool,
     pub count: AtomicU64,
     /// Their memory, about a second ago. A snapshot does not hold it.
     pub bytes: AtomicU64,
@@ -28,6 +30,7 @@ pub fn configured(params: &Params) -> Capabilities {
             sizes: param.successor_sizes(params)?,
             text: String::from_utf8_lossy(&param.get(params)).into_owned(),
             is_default: param.is_default(params),
+            is_list: param.successor == Successor::Includes,
         };
         Some((param.name.to_owned(), parameter))
     });
@@ -35,15 +38,16 @@ pub fn configured(params: &Params) -> Capabilities {
         parameters: parameters.collect(),
         memory: (0, params.maxmemory),
         clients: (0, params.maxclients as u64),
-        required_replicas: required_replicas(params),
+        required_replicas: required_replicas(params, params.ack_mode == "durable"),
         ..Capabilities::default()
     }
 }
 
-fn required_replicas(params: &Params) -> u32 {
-    let in_sync = match params.ack_mode {
-        "durable" => params.min_insync.saturating_sub(1),
-        _ => 0,
+/// Returns how many replicas a primary with these parameters needs to accept writes.
+pub fn required_replicas(params: &Params, is_durable: bool) -> u32 {
+    let in_sync = match is_durable {
+        true => params.min_insync.saturating_sub(1),
+        false => 0,
     };
     match params.min_replicas_max_lag {
         0 => in_sync,

@@ -50,6 +50,8 @@ pub struct Upstream {
     pub failure: Option<(String, i64)>,
     /// Whether this node refuses to sync, because the primary lacks some of its data.
     pub is_refused: bool,
+    /// Whether this node is saving the data that its primary lacks, before it resyncs.
+    pub is_quarantining: bool,
     /// Why the primary of a standby's shard has stopped applying the stream.
     pub hold: Option<&'static str>,
     /// The name of a client that has requested a switchover, until the link has passed it to the primary.
@@ -115,6 +117,7 @@ impl Upstream {
             attempts: (0, 0),
             failure: None,
             is_refused: false,
+            is_quarantining: false,
             hold: None,
             switchover_client: None,
         }
@@ -144,6 +147,7 @@ impl Upstream {
             self.transfer.0 = None;
             self.is_refused = false;
         }
+        self.is_quarantining = false;
         self.hold = None;
         self.state = state;
     }

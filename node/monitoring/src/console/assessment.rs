@@ -1,13 +1,12 @@
 //! The health of the whole deployment, as seen from this node.
 
 pub(super) use almandine_cluster::health::Health;
-use almandine_cluster::health::{self, Facts, NodeFacts, Subject};
+use almandine_cluster::health::{self, Facts, Mode, NodeFacts, NodeHealth, Role, Tolerance};
 use almandine_cluster::slot::SLOTS;
-use almandine_cluster::view::Verdict;
 use almandine_engine::report::NodeReport;
 use serde::Serialize;
 
-use super::{NodeStatus, site, tolerance};
+use super::NodeStatus;
 use crate::console::shards::State;
 
 #[derive(Debug, Serialize)]
@@ -23,125 +22,109 @@ pub(super) struct Assessment {
 pub(super) struct Problem {
     health: Health,
     pub(super) text: String,
-    remedy: Option<String>,
+    remedy: String,
 }
 
-const NO_QUORUM: &str = "This node cannot reach a quorum of voters, so its view may be out of date";
-const ALLOW_PARTIAL: &str = "With cluster-require-full-coverage no, the other shards would serve.";
-
-pub(super) fn assess(report: &NodeReport, nodes: &[NodeStatus]) -> Assessment {
-    let facts = facts(report, nodes);
-    let found = health::assess(&facts, |names| names.join(", ")).into_iter();
-    let found = found.filter(|it| it.health != Health::Healthy);
-    let mut problems = Vec::from_iter(found.map(|it| Problem {
-        health: it.health,
-        // A node's own report is more specific than the remedy for its state.
-        remedy: match it.subject {
-            Subject::Node(index)
-                if reported(&nodes[index]).is_some()
-                    && facts.nodes[index].failing_directory().is_none() =>
-            {
-                None
-            }
-            _ => Some(it.remedy.replace('`', "")),
-        },
-        text: match it.subject {
-            Subject::Quorum => NO_QUORUM.to_owned(),
-            Subject::Slots => format!("No shard owns {}", slots(facts.unowned_slots as u64)),
-            Subject::Node(index) => match facts.nodes[index].failing_directory() {
-                Some(defect) => format!("{}. It {}", describe(&nodes[index]), defect.text),
-                None => describe(&nodes[index]),
-            },
-            Subject::Defect => it.text,
-            Subject::Deployment => it.text[..1].to_uppercase() + &it.text[1..],
-        },
-    }));
-    let is_cluster_down = report.members.as_ref().is_some_and(|it| {
-        it.has_quorum && !it.is_up && (it.may_act_as_primary || !it.topology.is_primary(it.myself))
-    });
-    if report.server.is_cluster && is_cluster_down && report.params.cluster_require_full_coverage {
-        problems.push(Problem {
-            health: Health::Unavailable,
-            text: "All slots reply CLUSTERDOWN".to_owned(),
-            remedy: Some(ALLOW_PARTIAL.to_owned()),
+impl Assessment {
+    pub(super) fn of(facts: &Facts) -> Assessment {
+        let health::Assessment {
+            health, findings, ..
+        } = health::Assessment::of(facts);
+        let problems = (findings.into_iter()).filter(|it| it.health != Health::Healthy);
+        let problems = problems.map(|it| Problem {
+            health: it.health,
+            text: capitalized(&it.text),
+            remedy: it.remedy.replace('`', ""),
         });
-    }
-    problems.sort_by_key(|problem| std::cmp::Reverse(problem.health));
-    Assessment {
-        health: problems
-            .first()
-            .map_or(Health::Healthy, |worst| worst.health),
-        problems,
-        tolerance: tolerance::of(&facts, nodes).map(|it| it.to_string()),
-    }
-}
-
-fn facts(report: &NodeReport, nodes: &[NodeStatus]) -> Facts {
-    let (members, params) = (report.members.as_ref(), &report.params);
-    let cluster = members.filter(|_| report.server.is_cluster);
-    let wanted = cluster.and_then(|it| match it.topology.goal() {
-        Some(goal) => Some(goal.layout.replicas as usize),
-        None => (params.cluster_primaries > 0).then_some(params.cluster_replicas as usize),
-    });
-    let node_facts = |node: &NodeStatus| {
-        let owns_keys = node.member.is_primary && node.slots != Some(0);
-        let in_shard = || nodes.iter().filter(|it| it.shard == node.shard).count();
-        let vitals = node.summary.as_ref().and_then(|it| it.vitals.clone());
-        NodeFacts {
-            id: node.member.id,
-            name: node.member.address.clone(),
-            state: match node.member.state {
-                _ if reported(node).is_some() => health::State::Impaired,
-                State::Down | State::Suspected => health::State::Down,
-                State::Syncing => health::State::Syncing,
-                State::Up => health::State::Up,
-            },
-            owns_keys,
-            lacks_replica: owns_keys && Some(in_shard() - 1) < wanted,
-            link: node
-                .summary
-                .as_ref()
-                .and_then(|it| it.site_link.as_ref()?.facts()),
-            vitals: vitals.unwrap_or_default(),
+        Assessment {
+            health,
+            problems: problems.collect(),
+            tolerance: None,
         }
-    };
-    // A standby gets its slots by syncing, and refuses the commands that assign them.
-    let owned = cluster
-        .filter(|it| it.topology.standby().is_none())
-        .map(|it| it.shards.iter().map(|it| it.slots as usize).sum());
-    Facts {
-        lacks_quorum: members.is_some_and(|it| !it.has_quorum),
-        spare_voters: members.and_then(|it| {
-            let (voters, data) = (
-                &it.voters.voters,
-                it.shards.iter().flat_map(|it| &it.members),
-            );
-            let all = data.chain(&it.witnesses);
-            let up = all.filter(|it| it.verdict == Verdict::Reachable && voters.contains(&it.id));
-            up.count().checked_sub(voters.len() / 2 + 1)
-        }),
-        unowned_slots: SLOTS.saturating_sub(owned.unwrap_or(SLOTS)),
-        site: site::facts(report),
-        nodes: nodes.iter().map(node_facts).collect(),
+    }
+
+    /// Adds the tolerance, unless a reachable member has not reported yet.
+    pub(super) fn with_tolerance(self, facts: &Facts) -> Assessment {
+        let is_known = |it: &NodeFacts| it.error.is_some() || it.report.failover.is_some();
+        let is_complete = facts.mode != Mode::Standalone && facts.nodes.iter().all(is_known);
+        Assessment {
+            tolerance: is_complete.then(|| Tolerance::of(facts, &facts.redundancy()).to_string()),
+            ..self
+        }
     }
 }
 
-fn reported(node: &NodeStatus) -> Option<&String> {
-    node.summary.as_ref()?.problem.as_ref()
+fn capitalized(text: &str) -> String {
+    let mut chars = text.chars();
+    let first = chars.next().map(|it| it.to_ascii_uppercase());
+    first.into_iter().chain(chars).collect()
 }
 
-fn describe(node: &NodeStatus) -> String {
-    let (member, address) = (&node.member, &node.member.address);
-    let cause = match (reported(node), member.state) {
-        (Some(problem), _) => format!("{address} reports: {problem}"),
-        (None, State::Down) => format!("{address} is down"),
-        (None, State::Syncing) => format!("{address} is in a full resync"),
-        (None, _) => format!("{address} is unreachable"),
+pub(super) fn facts(report: &NodeReport, nodes: &[NodeStatus]) -> Facts {
+    Facts {
+        mode: match &report.members {
+            None => Mode::Standalone,
+            Some(_) if report.server.is_cluster => Mode::Cluster,
+            Some(_) => Mode::Group,
+        },
+        nodes: nodes
+            .iter()
+            .map(|it| node_facts(report, it, nodes))
+            .collect(),
+    }
+}
+
+/// Whether a peer's report is from the other side of a failover than this node's list of members. Judged by that list,
+/// the former primary would seem to accept writes until its next report.
+fn is_of_other_epoch(report: &NodeReport, node: &NodeStatus, health: &NodeHealth) -> bool {
+    let epoch = || {
+        let topology = &report.members.as_ref()?.topology;
+        let shard = topology.role(node.member.id?)?.shard()?;
+        Some(topology.shards().get(&shard)?.epoch)
     };
-    match (member.is_primary, node.slots) {
-        (false, _) | (true, Some(0)) => cause,
-        (true, Some(count)) => format!("No primary serves {}. {cause}", slots(count)),
-        (true, None) => format!("No primary accepts writes. {cause}"),
+    health.state == health::State::Up
+        && !health.is_partial
+        && epoch().is_some_and(|it| it != health.epoch)
+}
+
+fn node_facts(report: &NodeReport, node: &NodeStatus, nodes: &[NodeStatus]) -> NodeFacts {
+    let member = &node.member;
+    let in_shard = || nodes.iter().filter(|it| it.shard == node.shard).count();
+    let role = match (node.shard, member.is_primary) {
+        (None, _) => Role::Witness,
+        (_, false) => Role::Replica,
+        _ if node.slots == Some(0) && in_shard() == 1 => Role::Spare,
+        _ => Role::Primary,
+    };
+    let is_its_primary = |it: &NodeStatus| it.shard == node.shard && it.member.is_primary;
+    // A standalone replica counts itself as suspected while its link is down.
+    let is_suspected = !member.state.is_reachable() && !member.is_self;
+    NodeFacts {
+        id: member.id,
+        name: member.address.clone(),
+        zone: node.zone.clone(),
+        role,
+        primary: (role == Role::Replica)
+            .then(|| nodes.iter().position(is_its_primary))
+            .flatten(),
+        slots: match role {
+            Role::Primary => node.slots.map_or(SLOTS, |it| it as usize),
+            _ => 0,
+        },
+        vote: node.vote,
+        is_suspected,
+        error: is_suspected.then(String::new),
+        report: match &node.summary {
+            Some(summary) => match summary.health(role == Role::Replica) {
+                health if is_of_other_epoch(report, node, &health) => NodeHealth::default(),
+                health => health,
+            },
+            None if member.state == State::Syncing => NodeHealth {
+                state: health::State::Syncing,
+                ..NodeHealth::default()
+            },
+            None => NodeHealth::default(),
+        },
     }
 }
 

@@ -12,18 +12,18 @@ pub mod summary;
 #[cfg(test)]
 mod tests;
 mod timeline;
-mod tolerance;
 mod usage;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use almandine_cluster::health::Vote;
 use almandine_cluster::id::NodeId;
 use almandine_engine::report::members::Members;
 use almandine_engine::report::{CommandThreadReport, NodeReport};
 use serde::Serialize;
 
-use self::assessment::{Assessment, assess};
+use self::assessment::{Assessment, facts};
 use self::latency::{Histogram, Percentiles, Window};
 use self::shards::{MemberStatus, State};
 use self::site::SiteStatus;
@@ -84,8 +84,8 @@ struct NodeStatus {
     shard: Option<usize>,
     /// The number of the shard's slots, in cluster mode.
     slots: Option<u64>,
-    /// `leader`, `voter` or `learner`; `None` outside a cluster or group.
-    vote: Option<&'static str>,
+    /// `None` outside a cluster or group.
+    vote: Option<Vote>,
     /// The last known zone, also of a node that is down.
     zone: Option<String>,
     is_older_release: bool,
@@ -179,8 +179,8 @@ impl Console {
                 .retain(|&id, _| members.topology.member(id).is_some());
         }
         let nodes = self.nodes(now, report, &Summary::new(phase, report, None));
-        self.timeline
-            .observe(millis(report.server.time), &nodes, &assess(report, &nodes));
+        let assessment = Assessment::of(&facts(report, &nodes));
+        (self.timeline).observe(millis(report.server.time), &nodes, &assessment);
     }
 
     pub(super) fn deployment(
@@ -191,8 +191,9 @@ impl Console {
     ) -> Deployment {
         let (nodes, members) = (self.nodes(now, report, own), report.members.as_ref());
         let latency = self.latency_history.iter();
+        let facts = facts(report, &nodes);
         Deployment {
-            assessment: assess(report, &nodes),
+            assessment: Assessment::of(&facts).with_tolerance(&facts),
             site: SiteStatus::of(report),
             migrations: members.map_or_else(Vec::new, |members| migrations(members, &nodes)),
             events: self.timeline.events(report),
@@ -291,11 +292,11 @@ impl Console {
     }
 }
 
-fn vote(members: &Members, node: NodeId) -> &'static str {
+fn vote(members: &Members, node: NodeId) -> Vote {
     match &members.voters {
-        raft if raft.leader == Some(node) => "leader",
-        raft if raft.voters.contains(&node) => "voter",
-        _ => "learner",
+        raft if raft.leader == Some(node) => Vote::Leader,
+        raft if raft.voters.contains(&node) => Vote::Voter,
+        _ => Vote::Learner,
     }
 }
 

@@ -1,14 +1,8 @@
-//! The pairing with another site. The role comes from the Raft log, and each primary reports its link.
+//! The pairing with another site, as the Raft log has it.
 
-use almandine_cluster::health::{LinkFacts, SiteFacts, SiteLink};
-use almandine_cluster::slot::SLOTS;
-use almandine_cluster::topology::{SiteCause, SiteRole, SwitchStage};
+use almandine_cluster::topology::{SiteRole, SwitchStage};
 use almandine_engine::report::NodeReport;
-use serde::{Deserialize, Serialize};
-
-use super::status::truncated;
-use super::summary::TEXT_MAX;
-use crate::health::other_site;
+use serde::Serialize;
 
 /// The `deployment.site` object of `/status.json`.
 #[derive(Serialize)]
@@ -22,16 +16,6 @@ pub(super) struct SiteStatus {
     synced_slots: Option<usize>,
     switch: &'static str,
     switch_problem: Option<String>,
-}
-
-/// A primary's link to its counterpart.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct LinkSummary {
-    /// The name of a [`SiteLink`], as text so that a later release can add states.
-    state: String,
-    problem: Option<String>,
-    lag_ms: Option<u64>,
 }
 
 impl SiteStatus {
@@ -52,44 +36,4 @@ impl SiteStatus {
             },
         })
     }
-}
-
-impl LinkSummary {
-    pub(super) fn of(report: &NodeReport) -> Option<LinkSummary> {
-        let peer = other_site(report)?;
-        Some(LinkSummary {
-            state: peer.link?.name().to_owned(),
-            problem: peer
-                .link_problem
-                .clone()
-                .map(|text| truncated(text, TEXT_MAX)),
-            lag_ms: peer.lag_ms,
-        })
-    }
-
-    pub(super) fn facts(&self) -> Option<LinkFacts> {
-        Some(LinkFacts {
-            state: SiteLink::from_name(&self.state)?,
-            problem: self.problem.clone(),
-            lag_ms: self.lag_ms,
-        })
-    }
-}
-
-pub(super) fn facts(report: &NodeReport) -> Option<SiteFacts> {
-    let site = report.replication.site.as_ref()?;
-    let peer = site.peer.as_ref()?;
-    Some(SiteFacts {
-        is_standby: site.role == SiteRole::Standby,
-        is_foreign: !matches!(peer.kind, "almandine" | "unknown"),
-        is_promoted: site.cause == SiteCause::Promote,
-        epoch: site.epoch,
-        peer_error: peer.error.clone(),
-        unpaired_shards: peer.unpaired_shards,
-        missing_slots: SLOTS.saturating_sub(peer.synced_slots.unwrap_or(SLOTS)),
-        abort_reason: match &peer.switch.stage {
-            SwitchStage::Aborted(reason) => Some(reason.clone()),
-            _ => None,
-        },
-    })
 }

@@ -6,22 +6,18 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use almandine_catalog::VERSION;
-use almandine_catalog::params::Policy;
-use almandine_cluster::health::{EndpointVitals, TierVitals, Vitals};
+use almandine_cluster::health::{NodeHealth, State, WriteRefusal};
 use almandine_engine::report::members::Members;
 use almandine_engine::report::{CommandThreadReport, NodeReport};
-use almandine_journal::replication::verification::Cause;
 use almandine_journal::replication::{LinkState, Upstream};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::latency::Histogram;
 use super::millis;
-use super::site::LinkSummary;
-use super::tolerance::FailoverSettings;
 use crate::console::diagnosis::{Challenge, Credentials};
 use crate::console::usage::{self, Database, Keys, Load, Memory};
-use crate::health::{self, Phase};
+use crate::health::Phase;
 use crate::history::{History, Point};
 
 /// Maximum size of a message. A reply with the complete history takes about 20 KB.
@@ -72,7 +68,7 @@ pub struct Summary {
     is_https: bool,
     /// Whether the HTTP port listens only on loopback addresses.
     is_http_local: bool,
-    /// Why the node cannot do the work of its role.
+    /// Why the node cannot do the work of its role, in one line. Releases before 0.10 send no more than this of its state.
     pub(super) problem: Option<String>,
     /// A replica's lag in bytes.
     pub(super) lag: Option<u64>,
@@ -86,12 +82,8 @@ pub struct Summary {
     keys: Option<Keys>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     databases: Vec<Database>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) vitals: Option<Vitals>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) site_link: Option<LinkSummary>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) failover: Option<FailoverSettings>,
+    #[serde(flatten)]
+    health: NodeHealth,
     /// When a backup of this node was last completed, or a recording was last up to date.
     #[serde(skip_serializing_if = "Option::is_none")]
     backed_up_ms: Option<i64>,
@@ -117,6 +109,11 @@ impl Summary {
         let truncated = |text: &str| text.chars().take(TEXT_MAX).collect();
         let saves = &node.persistence.state;
         let export = report.and_then(|report| report.export);
+        let mut health = node.own.clone();
+        if phase == Phase::Loading {
+            (health.state, health.cause) = (State::Loading, None);
+            health.write_refusal = health.write_refusal.or(Some(WriteRefusal::Loading));
+        }
         Summary {
             version: VERSION.to_owned(),
             zone: truncated(&params.availability_zone),
@@ -124,7 +121,7 @@ impl Summary {
             is_https: params.http_tls,
             http_port: Some(params.http_port).filter(|port| *port != 0),
             is_http_local: params.http_bind.iter().all(|it| is_loopback(it)),
-            problem: health::problem(phase, node).as_deref().map(truncated),
+            problem: problem(&health),
             lag: node.members.as_ref().and_then(own_lag),
             resync: node.replication.upstream.as_ref().and_then(resync),
             export: export.map(|(id, sent)| (id.to_hex(), sent)),
@@ -133,47 +130,43 @@ impl Summary {
             memory: report.map(usage::memory),
             keys: report.map(usage::keys),
             databases: report.map(usage::databases).unwrap_or_default(),
-            vitals: report.map(|it| vitals(node, it)),
-            site_link: LinkSummary::of(node),
-            failover: FailoverSettings::of(node),
+            health,
             backed_up_ms: saves.backed_up_ms.max(saves.recorded_ms),
+        }
+    }
+
+    /// Returns the node's report. That of a release before 0.10 is completed from its role and its `problem`.
+    pub(super) fn health(&self, is_replica: bool) -> NodeHealth {
+        let health = self.health.clone();
+        match (health.state, &self.problem) {
+            (State::Unknown, None) => NodeHealth {
+                state: State::Up,
+                write_refusal: is_replica.then_some(WriteRefusal::NotPrimary),
+                is_replica,
+                is_partial: true,
+                ..health
+            },
+            (State::Unknown, Some(problem)) => NodeHealth {
+                write_refusal: health.write_refusal.or(Some(WriteRefusal::Unknown)),
+                cause: Some(problem.clone()),
+                ..health
+            },
+            _ => health,
         }
     }
 }
 
-fn vitals(node: &NodeReport, thread: &CommandThreadReport) -> Vitals {
-    let (saves, mismatch) = (&node.persistence.state, node.replication.mismatch.as_ref());
-    Vitals {
-        memory: (thread.memory.used, node.params.maxmemory),
-        clients: (thread.clients.connected, thread.clients.limit),
-        tier: node.tier.as_ref().map(|it| TierVitals {
-            usage: it.usage,
-            is_exhausted: it.is_exhausted,
-            has_damage: it.has_damage,
-        }),
-        disk: node.health.disk,
-        refuses_when_full: node.params.maxmemory_policy == Policy::NoEviction,
-        has_failed_save: saves.snapshot.has_failed || saves.rewrite.has_failed,
-        has_unapplied_settings: node.settings.as_ref().is_some_and(|it| it.unapplied > 0),
-        has_failed_verification: mismatch.is_some_and(|it| it.cause == Cause::Contents),
-        has_healed_mismatch: node.replication.healed.is_some(),
-        // A standby reports this in `site_link`, with another remedy.
-        refuses_source: health::other_site(node).is_none()
-            && node
-                .replication
-                .upstream
-                .as_ref()
-                .is_some_and(|upstream| upstream.is_refused),
-        endpoint: match &thread.clients.endpoint {
-            Some(endpoint) => Some(EndpointVitals::Clients(endpoint.clients)),
-            None => (!node.params.witness).then_some(EndpointVitals::Missing),
-        },
-        defects: node.health.defects.clone(),
-        site_error: health::other_site(node)
-            .and_then(|it| it.error.as_deref())
-            .map(|it| it.chars().take(TEXT_MAX).collect()),
-        fence_obstacle: node.health.fence_obstacle.clone(),
-    }
+fn problem(health: &NodeHealth) -> Option<String> {
+    let refusal = health
+        .write_refusal
+        .filter(|it| *it != WriteRefusal::NotPrimary);
+    let mut text = match (refusal, health.state) {
+        (None | Some(WriteRefusal::Following), State::Up) => return None,
+        (None | Some(WriteRefusal::Following), state) => format!("its state is {state}"),
+        (Some(refusal), _) => format!("it {}", refusal.describe()),
+    };
+    text.extend(health.cause.as_ref().map(|it| format!(": {it}")));
+    Some(text)
 }
 
 fn is_loopback(bind: &str) -> bool {

@@ -1,6 +1,7 @@
 //! Tests the console on the fixture cluster: nodes 1 to 3 are primaries, and node 4 is a replica of node 1.
 
 use almandine_catalog::params::Params;
+use almandine_cluster::health::{self, WriteRefusal};
 use almandine_cluster::view::Verdict;
 use almandine_engine::cluster::testing::{cluster_view, node as id};
 use almandine_engine::commands::table;
@@ -20,6 +21,7 @@ fn report(failed: &[u8]) -> NodeReport {
     let members = report.members.as_mut().unwrap();
     (members.has_quorum, members.may_act_as_primary) = (true, true);
     members.shards[2].slots += 1;
+    (report.own.state, report.own.write_refusal) = (health::State::Up, None);
     for member in members.shards.iter_mut().flat_map(|it| &mut it.members) {
         if failed.iter().any(|&number| id(number) == member.id) {
             member.verdict = Verdict::Failed;
@@ -29,7 +31,7 @@ fn report(failed: &[u8]) -> NodeReport {
 }
 
 fn view(console: &Console, now: Instant, report: &NodeReport) -> Deployment {
-    console.deployment(now, report, &Summary::default())
+    console.deployment(now, report, &Summary::new(Phase::Serving, report, None))
 }
 
 fn reply(json: &str) -> Reply {
@@ -47,7 +49,8 @@ fn health_is_unavailable_only_if_slots_or_the_quorum_are_down() {
     assert_eq!(health(report(&[4])), Health::Degraded);
     assert_eq!(health(report(&[4, 2])), Health::Unavailable);
     let (mut isolated, mut uncovered) = (report(&[]), report(&[]));
-    isolated.members.as_mut().unwrap().has_quorum = false;
+    isolated.own.state = health::State::NoQuorum;
+    isolated.own.write_refusal = Some(WriteRefusal::NoLease);
     assert_eq!(health(isolated), Health::Unavailable);
     uncovered.members.as_mut().unwrap().shards[0].slots -= 1;
     assert_eq!(health(uncovered), Health::Unavailable);
@@ -61,10 +64,21 @@ fn a_peers_problem_counts_until_its_summary_expires() {
     let problems = |now| view(&console, now, &report(&[])).assessment.problems;
     assert_eq!(
         problems(now)[0].text,
-        "No primary serves 5,462 slots. 127.0.0.2:7000 reports: disk full"
+        "Primary 127.0.0.2:7000 reports a problem, which affects 5,462 slots: disk full"
     );
     assert!(problems(now + MAX_AGE + SECOND).is_empty());
     assert!(console.is_in_use(now) && !console.is_in_use(now + IDLE_TIMEOUT));
+}
+
+#[test]
+fn a_report_from_before_a_failover_is_no_second_primary() {
+    let (mut console, now, report) = (Console::default(), Instant::now(), report(&[]));
+    let epoch = report.own.epoch;
+    for (epoch, health) in [(epoch, Health::Unavailable), (epoch + 1, Health::Healthy)] {
+        let message = format!(r#"{{"summary":{{"state":"up","epoch":{epoch}}}}}"#);
+        console.record_reply(now, id(4), reply(&message));
+        assert_eq!(view(&console, now, &report).assessment.health, health);
+    }
 }
 
 #[test]
@@ -141,7 +155,7 @@ fn timeline_records_each_change_once_and_is_bounded() {
     assert_eq!(
         events.collect::<Vec<_>>(),
         [
-            "Degraded. 127.0.0.4:7000 is down",
+            "Degraded. Replica 127.0.0.4:7000 is down",
             "127.0.0.4:7000 lost its connection"
         ]
     );

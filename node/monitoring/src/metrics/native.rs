@@ -5,7 +5,7 @@ use std::time::Duration;
 use almandine_catalog::VERSION;
 use almandine_cluster::defect::DefectKind;
 use almandine_cluster::failover::Cause;
-use almandine_cluster::health::DiskVitals;
+use almandine_cluster::health::{self, DiskVitals, WriteRefusal};
 use almandine_cluster::view::Verdict;
 use almandine_engine::cluster::announced;
 use almandine_engine::node::persistence::State;
@@ -20,17 +20,7 @@ use super::exposition::{Exposition, Kind};
 
 /// `age` is the age of the command thread's latest report, if there is one.
 pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Exposition) {
-    out.family(
-        "almandine_build_info",
-        Kind::Gauge,
-        "Version of the running server.",
-    );
-    out.series("almandine_build_info", &[("version", VERSION)], 1.0);
-    if let Some(group) = &node.server.group {
-        let name = "almandine_group_info";
-        out.family(name, Kind::Gauge, "The replication group of the node.");
-        out.series(name, &[("group", group)], 1.0);
-    }
+    identity(node, out);
     if let Some(age) = age {
         let help = "Age of the metrics collected on the command thread.";
         let name = "almandine_report_age_seconds";
@@ -40,6 +30,7 @@ pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Expositi
     backups(&node.persistence.state, out);
     container(out);
     health(&node.health, out);
+    verdict_inputs(node, out);
     if let Some(tier) = &node.tier {
         figures(&tier.gauges, &tier.counters, out);
     }
@@ -66,7 +57,7 @@ pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Expositi
         availability(members, out);
     }
     if let Some(settings) = node.settings {
-        let help = "Nodes whose users, function libraries or parameters differ from this node's.";
+        let help = "Nodes whose users or function libraries differ from this node's.";
         out.single(
             "almandine_settings_differing_nodes",
             Kind::Gauge,
@@ -134,6 +125,53 @@ fn health(health: &Health, out: &mut Exposition) {
     let help = "When the first of the node's TLS certificates expires; 0 without TLS.";
     let expiry = health.certificate_expiry.unwrap_or_default();
     out.single(name, Kind::Gauge, help, expiry.as_secs() as f64);
+}
+
+fn identity(node: &NodeReport, out: &mut Exposition) {
+    out.family(
+        "almandine_build_info",
+        Kind::Gauge,
+        "Version of the running server.",
+    );
+    out.series("almandine_build_info", &[("version", VERSION)], 1.0);
+    if let Some(group) = &node.server.group {
+        let name = "almandine_group_info";
+        out.family(name, Kind::Gauge, "The replication group of the node.");
+        out.series(name, &[("group", group)], 1.0);
+    }
+}
+
+/// Writes the parts of the node's report that the alerts need to agree with `almandine status`.
+fn verdict_inputs(node: &NodeReport, out: &mut Exposition) {
+    let (own, members) = (&node.own, node.members.as_ref());
+    let is_primary = own.write_refusal != Some(WriteRefusal::NotPrimary);
+    // A replica knows only what the heartbeats of its primary say.
+    let is_serving = match members.filter(|it| it.own_shard().is_some_and(|it| it.slots > 0)) {
+        // The alerts about the sites cover a standby that is syncing.
+        _ if own.write_refusal == Some(WriteRefusal::Following) => Some(matches!(
+            own.state,
+            health::State::Up | health::State::Syncing
+        )),
+        _ if is_primary => Some(own.serves()),
+        members => members.map(|it| !it.availability.lacks_primary),
+    };
+    if let Some(is_serving) = is_serving {
+        let help = "Whether this node's shard has a primary that accepts writes.";
+        let is_serving = f64::from(u8::from(is_serving));
+        out.single("almandine_shard_serving", Kind::Gauge, help, is_serving);
+    }
+    let help = "Whether the node has used 90 % of maxmemory, and can neither evict nor spill.";
+    let is_short = f64::from(u8::from(own.vitals.is_short_of_memory()));
+    out.single("almandine_memory_short", Kind::Gauge, help, is_short);
+    let help = "Age of the oldest write that this replica, or a replica of this standalone primary, lacks.";
+    let lag = own.vitals.lag_ms as f64 / 1000.0;
+    out.single("almandine_replica_lag_seconds", Kind::Gauge, help, lag);
+    if let Some(group) = &node.replication.group {
+        let wanted = own.wanted_nodes.unwrap_or(0) as u64;
+        let help = "Members that the group has removed because they stayed down, and that no node has replaced.";
+        let missing = wanted.saturating_sub(group.nodes) as f64;
+        out.single("almandine_members_missing", Kind::Gauge, help, missing);
+    }
 }
 
 fn acting_primary(members: &Members, shard: &ShardMembers, out: &mut Exposition) {
@@ -268,12 +306,6 @@ fn availability(members: &Members, out: &mut Exposition) {
     let has_quorum = f64::from(u8::from(members.has_quorum));
     let help = "Whether this node reaches a majority of the voters.";
     out.single("almandine_quorum_reachable", Kind::Gauge, help, has_quorum);
-    if members.own_shard().is_some_and(|shard| shard.slots > 0) {
-        let is_serving = !members.availability.lacks_primary && !members.lacks_replicas;
-        let is_serving = f64::from(u8::from(is_serving));
-        let help = "Whether this node's shard has a primary that can serve.";
-        out.single("almandine_shard_serving", Kind::Gauge, help, is_serving);
-    }
     let active = members.topology.migrations().active().len() as f64;
     let help = "Slot migrations that are queued or running in the cluster.";
     out.single("almandine_slot_migrations", Kind::Gauge, help, active);

@@ -101,12 +101,16 @@ impl SeedFailures {
             return;
         };
         self.reasons.insert(seed.clone(), reason.to_owned());
+        // The failure detector reports a node that has answered before.
+        if self.replied.contains_key(&seed) {
+            return;
+        }
         let since = self
             .failing
             .entry(seed.clone())
             .or_insert_with(|| Some(Instant::now()));
         if since.take_if(|since| since.elapsed() >= GRACE).is_some() {
-            warn!(seed, %address, reason, "Cannot reach a seed at its bus port; check cluster-seeds, and that node's cluster-port, bind and firewall");
+            warn!(seed, %address, reason, "Cannot reach a seed at its bus port. If that node is running, check cluster-seeds, and its cluster-port, bind and firewall");
         }
     }
 }

@@ -81,6 +81,7 @@ pub(super) fn health_sample(node: &Node) -> HealthSample {
         is_diskless: !params.appendonly && !files.relies_on_snapshots(&params),
         follows_clean_stop: files.follows_clean_stop,
         is_harmful: node.is_harmful_successor(),
+        has_unfit_standby: node.has_unfit_standby(),
     }
 }
 

@@ -1,6 +1,8 @@
 //! Log lines for changes in reachability and for the steps of a failover.
 
 use almandine_cluster::failover::{Stage, Step};
+use almandine_cluster::health::list;
+use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::NodeLabel;
 use almandine_cluster::view::Verdict;
 use almandine_engine::node::Node;
@@ -25,8 +27,8 @@ pub(super) fn failover_step(local: &Node, step: Step) {
     let (node, shard) = (local.label(node), shard.short());
     match stage {
         Stage::Waiting => warn!(
-            %shard, epoch, primary = %node, reason,
-            "The shard waits for the node that has its data. If that node is gone for good, run `almandine recover`, which \
+            %shard, epoch, primary = %node, reason, absent = absent_members(local),
+            "The shard waits for the node that has its data. To continue without that node, run `almandine failover`, which \
              shows what may be lost and asks first"
         ),
         Stage::SteppingDown => {
@@ -37,4 +39,15 @@ pub(super) fn failover_step(local: &Node, step: Step) {
         }
         _ => info!(stage = %stage.name(), %shard, epoch, %node, reason, "Failover"),
     }
+}
+
+fn absent_members(local: &Node) -> Option<String> {
+    let cluster = local.cluster.as_ref()?;
+    let (view, detector) = (cluster.cluster_view(), cluster.detector.get());
+    let is_absent = |node: &&NodeId| {
+        let peer = detector.peers.get(node);
+        **node != view.myself && peer.is_none_or(|it| it.verdict != Verdict::Reachable)
+    };
+    let absent = view.topology.members().keys().filter(is_absent);
+    Some(list(absent.map(|&it| local.address_of(it))))
 }

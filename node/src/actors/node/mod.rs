@@ -43,6 +43,7 @@ use super::handshake::Handshakes;
 use super::history::HistoryActor;
 use super::http::{self, HttpActor};
 use super::listener::{ListenerActor, Sockets};
+use super::persistence::file_age::file_age;
 use super::persistence::{PersistenceActor, restored_slots};
 use super::rehearsal::RehearsalActor;
 use super::replication::ReplicationActor;
@@ -118,6 +119,9 @@ impl NodeActor {
             .install(move |effect| router.dispatch(&system, effect));
         let clean_stop = membership.as_ref().and_then(|it| it.clean_stop.clone());
         node.persistence.lock().follows_clean_stop = clean_stop.is_some();
+        if membership.is_some() {
+            node.lag.set_file_age(file_age(&node.params()));
+        }
         NodeActor {
             seed: node.seed,
             node,

@@ -23,6 +23,7 @@ mod aof_state;
 mod backlog;
 mod backup;
 mod direct;
+pub(super) mod file_age;
 mod flush;
 mod lapse;
 mod leftovers;

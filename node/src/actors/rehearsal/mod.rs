@@ -1,8 +1,9 @@
 //! Tries what a failover would need. Links that are up prove only that yesterday's credentials and addresses worked.
 //!
-//! `NodeActor` starts `RehearsalActor` on the control thread. It owns the schedule, publishes the defects in `Node`, and
-//! accepts `Rehearse`. If it stops, the process exits.
+//! `NodeActor` starts `RehearsalActor` on the control thread. It owns the schedule, publishes the defects in `Node`, samples
+//! the lag, and accepts `Rehearse`. If it stops, the process exits.
 
+mod acl_file;
 mod addresses;
 mod directory;
 mod peers;
@@ -24,6 +25,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
+use self::acl_file::AclFile;
 use self::directory::Directories;
 use self::peers::Peers;
 use self::site::OtherSite;
@@ -41,6 +43,8 @@ const TIMEOUT: Duration = Duration::from_millis(2500);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Writes, users and libraries take a moment to reach another node, so a new difference counts only if it lasts this long.
 const TRANSIT_TIME: Duration = Duration::from_millis(1500);
+/// The resolution of a replica's lag.
+const LAG_INTERVAL: Duration = Duration::from_secs(1);
 const NO_REPLY: &str = "there is no reply";
 /// A shorter defect is part of a restart, or of a change that is made node by node.
 const LOG_DELAY: Duration = Duration::from_secs(30);
@@ -78,6 +82,9 @@ impl Actor for RehearsalActor {
             self.requested.clone(),
         );
         ctx.spawn(rehearsals.into_actor(self));
+        ctx.run_interval(LAG_INTERVAL, |me, _| {
+            me.node.measure_lag();
+        });
     }
 }
 
@@ -91,7 +98,7 @@ impl Handler<Rehearse> for RehearsalActor {
 
 async fn run(node: Arc<Node>, handshakes: Handshakes, requested: Arc<Notify>) {
     let (mut directories, mut log) = (Directories::default(), DefectLog::default());
-    let mut comparisons = Comparisons::default();
+    let (mut acl_file, mut comparisons) = (AclFile::default(), Comparisons::default());
     loop {
         let number = node.rehearsals.start();
         let directory = directories.check(&node, number).await;
@@ -101,6 +108,7 @@ async fn run(node: Arc<Node>, handshakes: Handshakes, requested: Arc<Notify>) {
             outcome = comparisons.run(&node, &handshakes, number).await;
         }
         outcome.defects.splice(..0, directory);
+        outcome.defects.extend(acl_file.check(&node).await);
         log.update(&outcome.defects);
         node.rehearsals.finish(outcome);
         sleep(INTERVAL_MIN).await;
@@ -188,9 +196,9 @@ impl Comparisons {
 }
 
 fn may_be_in_transit(outcome: &Outcome) -> bool {
-    use DefectKind::{Functions, Limits, Standby, Users};
+    use DefectKind::{Clock, Functions, Limits, Standby, Users};
     let mut kinds = outcome.defects.iter().map(|it| it.kind);
-    kinds.any(|it| matches!(it, Functions | Limits | Standby | Users))
+    kinds.any(|it| matches!(it, Clock | Functions | Limits | Standby | Users))
 }
 
 /// When each defect was first found, or `None` once it has been logged.

@@ -11,6 +11,7 @@ use almandine_cluster::topology::{ExternalPrimary, SettingKind, Site};
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::node::Node;
 use almandine_protocol::Value;
+use almandine_resources::moment::now_ms;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{NO_REPLY, TIMEOUT, source};
@@ -201,7 +202,9 @@ async fn ask(
         {
             return Ok(Answer::default());
         }
-        let theirs = accept(reply)?.bytes().and_then(Capabilities::decode);
+        let theirs = accept(reply)?
+            .bytes()
+            .and_then(|it| Capabilities::decode(it, now_ms()));
         let theirs = theirs.ok_or_else(|| io::Error::other("its reply is not understood"))?;
         if theirs.rehearsal >= wanted || Instant::now() >= deadline {
             return Ok(Answer {

@@ -43,6 +43,7 @@ mod sites;
 mod steps;
 mod trial;
 mod tripwire;
+mod verdict;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -91,7 +91,8 @@ fn run(trial: &mut Trial, rng: &mut Rng) -> Done {
         endpoint::finish(trial)?;
     }
     trial.stop_writer();
-    trial.check()
+    trial.check()?;
+    trial.check_verdict(trial.nodes[0].port).map(drop)
 }
 
 fn run_round(trial: &mut Trial, rng: &mut Rng) -> Done {

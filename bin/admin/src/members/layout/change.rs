@@ -99,7 +99,7 @@ impl LayoutChange {
         let missing = self.missing_nodes(deployment);
         if missing > 0 && self.leaving.iter().any(Node::is_in_shard) {
             bail!(
-                "too few nodes would remain for {}; start {} first, or lower --shards or --replicas",
+                "too few nodes would remain for {}; start {} first, or lower --shards or --replicas. For a mere restart, run `almandine failover NODE` if the node is a primary, and then stop it",
                 self.size(),
                 count(missing, "more node")
             );

@@ -188,9 +188,14 @@ fn check_quorum(deployment: &Deployment, stopping: &[Node]) -> Result<()> {
     let keeps_quorum = deployment
         .spare_voters(|node| stopping.contains(node))
         .is_some();
+    let down = list(deployment.voters().filter(|it| it.is_suspected));
+    let remedy = match down.is_empty() {
+        true => "add a witness, or use `almandine remove`".to_owned(),
+        false => format!("start {down} first"),
+    };
     ensure!(
         keeps_quorum || deployment.mode == Mode::Standalone,
-        "stopping {} would lose the quorum; add a witness, or use `almandine remove`",
+        "stopping {} would lose the quorum; {remedy}",
         list(stopping)
     );
     Ok(())

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use almandine_cluster::site::Mismatch;
 use almandine_cluster::site::{REFUSES_LINK, REUSED_ID};
 use almandine_cluster::slot::SLOTS;
 use almandine_cluster::topology::{ExternalPrimary, Site};
@@ -149,13 +150,19 @@ fn wait_for_contact(operation: &mut Operation) -> Result<()> {
         failure = site
             .peer_error()
             .map(|error| (site.epoch, error.to_owned()));
-        Ok(if failure.is_some() {
-            is_late
-        } else {
-            site.epoch > 0
+        Ok(match &failure {
+            Some((_, error)) => is_late || is_other_kind(error),
+            None => site.epoch > 0,
         })
     })?;
-    let advice = "Check --from, the network, and the standby-* parameters of the nodes. For Sentinels, add --sentinel";
+    let advice = match &failure {
+        Some((_, error)) if is_other_kind(error) => {
+            "Start the nodes of this site with cluster-enabled if the source has it, and otherwise with replication-group"
+        }
+        _ => {
+            "Check --from, the network, and the standby-* parameters of the nodes. For Sentinels, add --sentinel"
+        }
+    };
     match failure {
         None => Ok(()),
         Some((0, error)) => {
@@ -166,6 +173,10 @@ fn wait_for_contact(operation: &mut Operation) -> Result<()> {
             bail!("cannot follow the source: {error}\n{advice}. The standby keeps trying.")
         }
     }
+}
+
+fn is_other_kind(error: &str) -> bool {
+    error.contains(&Mismatch::Mode.to_string())
 }
 
 fn wait_for_copy(operation: &mut Operation) -> Result<()> {

@@ -144,7 +144,7 @@ fn wait_until_writable(operation: &mut Operation) -> Result<()> {
         let waiting = Vec::from_iter(deployment.primaries().filter(|it| !is_writable(it)));
         ensure!(
             waiting.is_empty() || !waiting.iter().all(is_lost),
-            "this site is no longer a standby, but all nodes are down in the shard of {}; start them, or run `almandine recover`",
+            "this site is no longer a standby, but all nodes are down in the shard of {}; start them, or run `almandine recover --abandon-lost-shards`",
             list(&waiting)
         );
         progress.report(waiting.iter().map(|node| {
@@ -153,7 +153,7 @@ fn wait_until_writable(operation: &mut Operation) -> Result<()> {
         Ok(waiting.is_empty())
     })?;
     drop(progress);
-    let unowned = operation.deployment.facts().unowned_slots;
+    let unowned = operation.deployment.facts().unowned_slots();
     if (1..SLOTS).contains(&unowned) {
         output::notice(format_args!(
             "warning: no node is assigned to {}; assign them with CLUSTER ADDSLOTS",

@@ -68,7 +68,7 @@ pub(super) fn run(flags: &Flags) -> Result<()> {
         && site.with_link("refused").next().is_none()
         && site
             .shards()
-            .all(|it| it.rehearsal.fence_obstacle.is_none())
+            .all(|it| it.health.vitals.fence_obstacle.is_none())
     {
         output::notice(
             "warning: the source still answers; `almandine standby switch` would lose no write",
@@ -147,10 +147,17 @@ fn print_loss(deployment: &Deployment, site: Site<'_>) {
         rows,
     ));
     output::line("");
-    if site.peer_error().is_some() && site.silence_ms().is_some() {
-        output::line(
-            "Both times keep growing. If the source stopped when it last answered, about their difference is lost.",
-        );
+    let lost_ms = |primary| {
+        let lag_ms = worst(deployment, primary, "site_lag_ms")?;
+        Some(lag_ms.saturating_sub(worst(deployment, primary, "site_peer_silence_ms")?))
+    };
+    let losses: Option<Vec<u64>> = site.shards().map(lost_ms).collect();
+    let worst_ms = losses.and_then(|it| it.into_iter().max());
+    if let Some(worst_ms) = worst_ms.filter(|_| site.peer_error().is_some()) {
+        output::line(format_args!(
+            "If the source stopped when it last answered, about {} of writes are lost.",
+            seconds(worst_ms)
+        ));
     }
     if site.missing_slots() > 0 {
         output::line(format_args!(

@@ -3,12 +3,13 @@
 use std::time::Instant;
 
 use almandine_cluster::defect::DefectKind;
-use almandine_cluster::health::FENCE_REMEDY;
+use almandine_cluster::health::{FENCE_REMEDY, Fitness};
 use anyhow::{Context, Result, bail, ensure};
 
 use super::{
     Progress, is_following, link_problems, paired, require_fit, start, wait_until_writable,
 };
+use crate::client::ErrorReply;
 use crate::deployment::{Deployment, Site};
 use crate::interrupt;
 use crate::members::operation::{CommonFlags, Operation};
@@ -81,8 +82,7 @@ pub(super) fn run(flags: &Flags) -> Result<()> {
     };
     let (number, began) = (site.switch_number() + u64::from(is_new), Instant::now());
     if is_new {
-        // A repeat after a lost reply could switch back.
-        operation.commit_once(&["CLUSTER", "STANDBY", "SWITCH"])?;
+        request(&operation)?;
     }
     interrupt::explain(
         "The switch continues; see `almandine status`. Once it is done, the same command switches back.",
@@ -97,6 +97,19 @@ pub(super) fn run(flags: &Flags) -> Result<()> {
         began.elapsed().as_secs_f64()
     ));
     Ok(())
+}
+
+/// The reports have just been checked, and are newer than what one node has heard of its peers. The request is not
+/// repeated after a lost reply, because that could switch back.
+fn request(operation: &Operation) -> Result<()> {
+    let is_unknown = |reply: &str| reply.starts_with("ERR unknown subcommand or wrong");
+    match operation.commit_once(&["CLUSTER", "STANDBY", "SWITCH", "FORCE"]) {
+        // Releases before 0.10 check nothing themselves.
+        Err(error) if ErrorReply::of(&error).is_some_and(is_unknown) => {
+            operation.commit_once(&["CLUSTER", "STANDBY", "SWITCH"])
+        }
+        result => result,
+    }
 }
 
 /// Refuses a switch that could only time out.
@@ -119,7 +132,7 @@ fn check(site: Site<'_>) -> Result<()> {
         "the source does not continue the data of {refusing}; see `almandine status`"
     );
     for node in site.shards() {
-        if let Some(reason) = &node.rehearsal.fence_obstacle {
+        if let Some(reason) = &node.health.vitals.fence_obstacle {
             bail!("a switch cannot fence the source of {node}: {reason}; see `almandine status`");
         }
     }
@@ -129,7 +142,7 @@ fn check(site: Site<'_>) -> Result<()> {
 /// Returns what clients would notice after the switch, and what would keep the other site from following.
 fn obstacles(deployment: &Deployment) -> Vec<String> {
     let facts = deployment.facts();
-    let links = facts.describe_defects(|_, kind| kind == DefectKind::Site);
+    let links = facts.describe_defects(&[DefectKind::Site]);
     [facts.standby_unfitness(), links].concat()
 }
 
@@ -138,7 +151,7 @@ fn uncompared(site: Site<'_>) -> Vec<String> {
     Vec::from_iter(site.shards().filter_map(|node| {
         let reason = match &node.info {
             Err(error) => error,
-            Ok(_) if node.rehearsal.lacks_site_comparison => node
+            Ok(_) if node.health.standby == Some(Fitness::Unknown) => node
                 .get("site_peer_error")
                 .unwrap_or("it or its counterpart is syncing, loading or down"),
             Ok(_) => return None,

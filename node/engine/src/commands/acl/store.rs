@@ -23,6 +23,7 @@ pub(super) fn load(call: &mut NodeCall<'_>) -> CommandResult {
         return Err(NO_FILE);
     }
     // Read the file outside `change`, so that concurrent user lookups do not wait for the disk.
+    let fingerprint = file::fingerprint(call.params);
     let loaded = file::read(&call.services.latest_params(), table::index());
     let mut loaded = loaded.map_err(|errors| CommandError::text(format!("ERR {errors}")))?;
     settings::overlay_acl_file(call, &mut loaded)?;
@@ -30,6 +31,7 @@ pub(super) fn load(call: &mut NodeCall<'_>) -> CommandResult {
         acl.replace_with(loaded);
         Ok::<(), CommandError>(())
     })?;
+    call.services.rehearsals().set_acl_file(fingerprint);
     disconnect_unauthorized(call, &after);
     call.reply.ok();
     Ok(())
@@ -45,6 +47,8 @@ pub(super) fn save(call: &mut NodeCall<'_>) -> CommandResult {
         tracing::warn!(%error, "ACL SAVE failed");
         CommandError::new("ERR There was an error trying to save the ACLs. Please check the server logs for more information")
     })?;
+    let fingerprint = file::fingerprint(call.params);
+    call.services.rehearsals().set_acl_file(fingerprint);
     call.reply.ok();
     Ok(())
 }

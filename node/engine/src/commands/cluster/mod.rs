@@ -54,7 +54,7 @@ fn topology<'a>(call: &'a NodeCall<'_>) -> Result<&'a Topology, CommandError> {
 }
 
 /// Proposes a change and writes its result as the reply.
-fn propose(call: &mut NodeCall<'_>, change: Change) -> CommandResult {
+pub(super) fn propose(call: &mut NodeCall<'_>, change: Change) -> CommandResult {
     let applied = call.cluster.propose(change).map_err(refusal_error)?;
     call.reply.simple(&applied.to_string());
     Ok(())

@@ -24,7 +24,7 @@ pub(super) const STANDBY: Command = Command {
     since: "8.10.0",
     summary: "Makes this deployment the standby of another, or changes the roles of the two sites.",
     complexity: "O(1)",
-    args: "subcommand=<FOLLOW follow=([SENTINEL name] address...)|SWITCH|PROMOTE promote=([FORCE])|DETACH>",
+    args: "subcommand=<FOLLOW follow=([SENTINEL name] address...)|SWITCH switch=([FORCE])|PROMOTE promote=([FORCE])|DETACH>",
     ..entry("cluster|standby", -3, FLAGS, standby)
 };
 
@@ -93,18 +93,8 @@ fn standby(call: &mut NodeCall<'_>) -> CommandResult {
             }
             parse_follow(call)?
         }
-        3 if args.is(2, "switch") => {
-            let site = topology
-                .site()
-                .ok_or_else(|| refuse(SiteRefusal::Unpaired))?;
-            if site.switch.is_running() {
-                return Err(refuse(SiteRefusal::Switching));
-            }
-            site.require_synced_slots().map_err(refuse)?;
-            SiteChange::StartSwitch {
-                number: site.switch.number.saturating_add(1),
-            }
-        }
+        3 if args.is(2, "switch") => start_switch(call, false)?,
+        4 if args.is(2, "switch") && args.is(3, "force") => start_switch(call, true)?,
         3 if args.is(2, "promote") => return promote(call, false),
         4 if args.is(2, "promote") && args.is(3, "force") => return promote(call, true),
         3 if args.is(2, "detach") => SiteChange::Detach,
@@ -114,6 +104,23 @@ fn standby(call: &mut NodeCall<'_>) -> CommandResult {
         call,
         topology.site_entry(change, call.now_ms.unsigned_abs()),
     )
+}
+
+fn start_switch(call: &NodeCall<'_>, is_forced: bool) -> Result<SiteChange, CommandError> {
+    let view = view(call)?;
+    let site = (view.topology.site()).ok_or_else(|| refuse(SiteRefusal::Unpaired))?;
+    if site.switch.is_running() {
+        return Err(refuse(SiteRefusal::Switching));
+    }
+    site.require_synced_slots().map_err(refuse)?;
+    if !is_forced && call.services.knows_of_unfit_standby() {
+        return Err(CommandError::new(
+            "ERR The standby is not fit to take over; `almandine status` says why. Repair that, or run CLUSTER STANDBY SWITCH FORCE",
+        ));
+    }
+    Ok(SiteChange::StartSwitch {
+        number: site.switch.number.saturating_add(1),
+    })
 }
 
 /// An active site that cannot reach the other one is promoted too, because that may have been promoted meanwhile.

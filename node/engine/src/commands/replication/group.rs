@@ -53,7 +53,7 @@ pub(super) fn replicaof(call: &mut NodeCall<'_>, target: Option<ExternalPrimary>
             // Start scripts send this command to a former primary without knowing whether it has been replaced.
             if !cluster_view.is_current {
                 return Err(CommandError::new(
-                    "ERR This node has not reached the other since it restarted. If that node is down and was not promoted, run CLUSTER FAILOVER FORCE",
+                    "ERR This node has not reached the other since it restarted. If that node is down and was not promoted, run `almandine failover` or CLUSTER FAILOVER FORCE",
                 ));
             }
             call.session.client.profile().wants_promotion = true;

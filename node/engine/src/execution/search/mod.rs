@@ -96,6 +96,7 @@ impl Engine {
             .fetch_and(builds.building > 0, Ordering::Relaxed);
         let builds_indexes = &core.node.indexes.is_building;
         builds_indexes.store(builds.building + builds.failed > 0, Ordering::Relaxed);
+        (core.node.indexes.has_failed).store(builds.failed > 0, Ordering::Relaxed);
         (core.node.indexes.count).store(builds.indexes, Ordering::Relaxed);
         // This visits every index.
         if core.keyspace.now_ms.abs_diff(self.search.measured_ms) >= MEASURE_INTERVAL_MS {

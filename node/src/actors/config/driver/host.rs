@@ -137,7 +137,8 @@ impl ClusterDriver {
             Note::SwitchoverAborted(reason) => info!(reason, "Failover aborted"),
             Note::SwitchoverForced => info!("Forcing the failover"),
             Note::Removing(node) => {
-                info!(node = %self.topology.label(node), "Removing a dead member that has been replaced");
+                info!(node = %self.topology.label(node), "Removing a member that is down, and whose data is not needed");
+                self.node.record_removal(node);
             }
         }
     }

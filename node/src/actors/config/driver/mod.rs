@@ -435,8 +435,8 @@ impl ClusterDriver {
             && self.machine.topology().members().len() > 1
         {
             warn!(
-                "No quorum of the voters is reachable, so no node can join or be promoted. If the missing voters are gone for \
-                 good, run `almandine recover`, which shows what may be lost and asks first"
+                "No quorum of the voters is reachable, so no node can join or be promoted. If a shard is down and the \
+                 missing voters cannot be started, run `almandine failover`, which shows what may be lost and asks first"
             );
         }
     }

@@ -32,7 +32,11 @@ pub(super) async fn preserve(
     divergence: Divergence,
 ) -> Result<Preserved, LinkError> {
     let offset = comparison.end;
-    match save_divergent(link, comparison, divergence).await {
+    let replication = &link.node.replication;
+    replication.update_upstream(|it| it.is_quarantining = divergence != Divergence::None);
+    let saved = save_divergent(link, comparison, divergence).await;
+    replication.update_upstream(|it| it.is_quarantining = false);
+    match saved {
         Err(LinkError::Quarantine(error)) if is_cache(&link.node) => {
             error!(%error, "Cannot quarantine data that the primary lacks; discarding it, because this node persists nothing");
         }

@@ -9,6 +9,7 @@ use almandine_engine::cluster::ClusterView;
 use almandine_engine::node::Node;
 use almandine_journal::replication::requirements::ReplicaRequirements;
 use almandine_protocol::Value;
+use almandine_resources::moment::now_ms;
 
 use super::connection::Connection;
 use super::handshake::{UNKNOWN_OPTION, refusal};
@@ -103,7 +104,7 @@ async fn ask(
     let reply = connection.query(&words).await?;
     let text = reply.text().unwrap_or_default();
     let capabilities = match &reply {
-        Value::Bulk(bytes) => Capabilities::decode(bytes),
+        Value::Bulk(bytes) => Capabilities::decode(bytes, now_ms()),
         Value::Simple(_) => ReplicaRequirements::parse(&text)
             .map(|it| it.complete(&node.params(), &node.capabilities())),
         _ => return Ok(Err(format!("-{}", text.escape_debug()).replace("\\'", "'"))),

@@ -1,7 +1,7 @@
 //! Checks the promises of "What each mode guarantees" against the times that a run records.
 //!
 //! A case such as `crash/witness/snapshots/async` is a story, a layout, a kind of persistence and a mode. Unlike other
-//! trials, a story expects service while some of its faults last.
+//! trials, a story expects service while some of its faults last. Each ends with a test of the verdict.
 
 mod ledger;
 mod stage;
@@ -49,8 +49,9 @@ fn tell_each(mut stage: Stage, seed: u64, stories: &[(&Story, String)]) -> Done 
     for (story, name) in stories {
         if os::outside(|| report::branch(name.clone())) == Side::Child {
             os::reseed(seed);
-            let result = (story.run)(&mut stage, &mut Rng::new(!seed));
-            report::finish(result.and_then(|()| stage.finish()));
+            let mut rng = Rng::new(!seed);
+            let result = (story.run)(&mut stage, &mut rng).and_then(|()| stage.finish());
+            report::finish(result.and_then(|()| stage.test_verdict(&mut rng)));
         }
     }
     // Freeing the list inside the simulation would mix up the two heaps.

@@ -4,12 +4,15 @@ use std::fmt;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use almandine_storage::Rng;
+
 use super::super::Options;
 use super::super::host::Host;
 use super::super::reshapes::{self, TWO_SHARDS};
 use super::super::schedule::shut_down;
-use super::super::trial::{Done, Persistence, Setting, Trial};
+use super::super::trial::{Done, Mode, Persistence, Setting, Trial};
 use super::super::tripwire::Fault;
+use super::super::verdict::Verdict;
 use super::ledger::{Ledger, WRITE_PREFIX, Write};
 use crate::os::{self, Process};
 
@@ -114,7 +117,7 @@ impl Stage {
         Ok(members)
     }
 
-    fn is_running(&self, node: usize) -> bool {
+    pub(super) fn is_running(&self, node: usize) -> bool {
         matches!(os::process(self.host(node).id), Process::Running { .. })
     }
 
@@ -211,6 +214,48 @@ impl Stage {
                 it.info("replication", "master_link_status") == "up" && offset(it) >= needed
             })
         })
+    }
+
+    /// Runs a subcommand against the first running node, and returns its exit code.
+    pub(super) fn run_tool(&mut self, args: &[&str]) -> Result<i32, String> {
+        let port = self.running_port()?;
+        self.trial.exit_code_of(args, port)
+    }
+
+    fn running_port(&self) -> Result<u16, String> {
+        let node = self.all().into_iter().find(|&it| self.is_running(it));
+        Ok(self.host(node.ok_or("no node is running")?).port)
+    }
+
+    /// Returns the verdict, if real writes agree with it.
+    pub(super) fn verdict(&mut self) -> Result<Verdict, String> {
+        let port = self.running_port()?;
+        self.trial.check_verdict(port)
+    }
+
+    /// If the verdict is healthy, kills a node. The shard must then serve: by itself, or in a pair after one command.
+    pub(super) fn test_verdict(&mut self, rng: &mut Rng) -> Done {
+        if self.verdict()? != Verdict::Healthy {
+            return Ok(());
+        }
+        let victim = match rng.below(2) {
+            0 => self.primary()?,
+            _ => rng.below(self.all().len()),
+        };
+        os::note(self.host(victim).id, "killed while healthy");
+        self.host(victim).kill();
+        if self.layout == Layout::Pair && !self.serves_within(RECOVERY) {
+            let code = self.run_tool(&["failover", "--yes"])?;
+            if code != 0 {
+                return Err(format!("failover has exited with {code}"));
+            }
+        }
+        let served = self.expect_service(RECOVERY);
+        served.map_err(|error| format!("although it was healthy, {error}"))?;
+        match self.setting.mode {
+            Mode::Durable => self.expect_no_loss(),
+            _ => self.take_loss().map(drop),
+        }
     }
 
     /// Starts the nodes that are still away. They must rejoin without a further loss.

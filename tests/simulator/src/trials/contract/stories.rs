@@ -7,6 +7,7 @@ use almandine_storage::Rng;
 
 use super::super::schedule::{choose, send};
 use super::super::trial::{Done, Mode, Persistence, Setting};
+use super::super::verdict::Verdict;
 use super::stage::{Layout, RECOVERY, Stage};
 use crate::os::{self, Condition, Survivors};
 
@@ -70,6 +71,11 @@ pub(super) const STORIES: &[Story] = &[
             _ => layout != Layout::Pair,
         },
         run: lose_power_and_one_host,
+    },
+    Story {
+        name: "verdict",
+        applies: |_, _| true,
+        run: judge_lasting_faults,
     },
 ];
 
@@ -238,7 +244,8 @@ fn crash_with_lag(stage: &mut Stage, lag: Duration, rng: &mut Rng) -> Done {
     crash(stage, primary, rng);
     stage.delay_stream(Duration::ZERO);
     // The Raft log must remember the stale replicas when all of its voters have restarted.
-    if lag > stage.validity && has_files(stage.setting) && rng.below(2) == 0 {
+    let restarts_all = lag > stage.validity && has_files(stage.setting) && rng.below(2) == 0;
+    if restarts_all {
         let mut others = stage.all();
         others.retain(|&it| it != primary);
         others.iter().try_for_each(|&it| stage.stop(it))?;
@@ -251,16 +258,17 @@ fn crash_with_lag(stage: &mut Stage, lag: Duration, rng: &mut Rng) -> Done {
     if is_permitted {
         stage.expect_service(RECOVERY)?;
     } else if !stage.serves_within(stage.wait + RECOVERY) {
-        return return_to_a_shard_that_waits(stage, primary);
+        return return_to_a_shard_that_waits(stage, primary, restarts_all);
     }
     expect_bounded_loss(stage)
 }
 
 /// No replica was recent enough. The best copy serves once the primary is back, even if its files are old.
-fn return_to_a_shard_that_waits(stage: &mut Stage, primary: usize) -> Done {
+fn return_to_a_shard_that_waits(stage: &mut Stage, primary: usize, has_restarted: bool) -> Done {
     stage.start(primary);
     let has_aof = stage.setting.persistence == Persistence::Aof;
-    if stage.setting.mode == Mode::Durable && !has_aof {
+    // Without an AOF, durable mode keeps a write only while some member keeps running.
+    if stage.setting.mode == Mode::Durable && !has_aof && !has_restarted {
         // Acknowledged writes are gone, and only an operator may accept that.
         if stage.serves_within(RECOVERY) {
             return stage.expect_no_loss();
@@ -302,4 +310,58 @@ fn lose_power_and_one_host(stage: &mut Stage, rng: &mut Rng) -> Done {
         true => Err("a write that every node had saved is lost".to_owned()),
         false => Ok(()),
     }
+}
+
+/// Leaves one or two faults in place. The verdict must notice them, and agree with real writes.
+fn judge_lasting_faults(stage: &mut Stage, rng: &mut Rng) -> Done {
+    const HOUR_MS: i64 = 3_600_000;
+    let (primary, replica) = (stage.primary()?, choose(rng, &stage.replicas()?));
+    let mut repairs = Vec::new();
+    let mut wait = PAUSE;
+    for _ in 0..=rng.below(2) {
+        let any = rng.below(stage.all().len());
+        let is_last = stage
+            .all()
+            .iter()
+            .filter(|&&it| stage.is_running(it))
+            .count()
+            == 1;
+        let (setting, repair) = match rng.below(6) {
+            0 => ("min-replicas-to-write 3", "min-replicas-to-write 0"),
+            1 => ("maxmemory 1", "maxmemory 0"),
+            2 => {
+                os::jump_clock(stage.host(replica).id, HOUR_MS);
+                continue;
+            }
+            3 => {
+                stage.delay_stream(stage.wait);
+                wait = Duration::from_secs(14);
+                continue;
+            }
+            _ if is_last => continue,
+            _ => {
+                os::note(stage.host(any).id, "killed");
+                stage.host(any).kill();
+                continue;
+            }
+        };
+        if stage.is_running(primary) {
+            stage.host(primary).call(&format!("CONFIG SET {setting}"))?;
+            repairs.push(format!("CONFIG SET {repair}"));
+        }
+    }
+    sleep(wait);
+    if stage.verdict()? == Verdict::Healthy {
+        return Err("the verdict is healthy in spite of a fault".to_owned());
+    }
+    os::synchronize_clocks();
+    for line in repairs.iter().filter(|_| stage.is_running(primary)) {
+        stage.host(primary).call(line)?;
+    }
+    stage.delay_stream(Duration::ZERO);
+    let stopped = stage.all().into_iter().filter(|&it| !stage.is_running(it));
+    stopped.for_each(|node| stage.start(node));
+    // The streams that are already delayed, and a shard that has lost data, both need this long.
+    stage.expect_service(stage.wait + RECOVERY)?;
+    stage.take_loss().map(drop)
 }

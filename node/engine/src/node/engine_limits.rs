@@ -1,0 +1,12 @@
+//! What the command thread publishes about the limits that refuse writes.
+
+use std::sync::atomic::AtomicBool;
+
+/// The conditions that only the command thread can evaluate, as of its last tick.
+#[derive(Debug, Default)]
+pub(crate) struct EngineLimits {
+    /// No key may be evicted under `maxmemory-policy`.
+    pub(crate) cannot_evict: AtomicBool,
+    pub(crate) is_out_of_memory: AtomicBool,
+    pub(crate) is_restoring: AtomicBool,
+}

@@ -70,11 +70,12 @@ fn earlier_faults_do_not_slow_a_failover() {
 /// A disabled rule must cause a failure within this many schedules.
 const MAX_SCHEDULES: u64 = 10_000;
 const BATCH_SIZE: u64 = 50;
-/// For each of [`RULES`], a seed that fails without it. They only save time: the regular search follows them.
+/// For each of [`RULES`], a seed that fails without it. The regular search follows them, but may not find a rare failure. If a
+/// change outdates one, search further with `almandine-control-plane --without RULE --schedules 50000`.
 const KNOWN_SEEDS: [u64; RULES.len()] = [
-    1100, 5331, 1262, 1674, 1001, 1036, 1017, 1161, 1263, 1674, 1436, 1120, 1161, 1010, 1229, 1229,
-    1311, 4486, 1054, 3298, 4236, 2504, 1243, 3373, 1229, 2205, 3373, 1069, 1029, 3373, 3373, 1229,
-    1085, 1037, 1292, 1207, 1003, 1071, 1449, 1587, 1305, 2262,
+    1108, 5331, 1262, 1674, 1001, 1036, 1017, 1161, 1263, 1674, 1436, 1120, 1161, 1010, 1229, 1002,
+    1022, 1834, 1054, 3298, 35149, 2504, 1173, 1042, 1004, 1054, 1042, 1069, 1029, 3373, 3373,
+    1229, 1085, 1037, 1292, 1207, 1003, 1071, 1012, 1587, 1305, 2262,
 ];
 
 /// Returns whether any schedule fails with `rule` disabled.

@@ -157,9 +157,10 @@ impl Summary {
 }
 
 fn problem(health: &NodeHealth) -> Option<String> {
+    // With CLUSTERDOWN the problem is in another shard, which the page must be able to point to.
     let refusal = health
         .write_refusal
-        .filter(|it| *it != WriteRefusal::NotPrimary);
+        .filter(|it| !matches!(it, WriteRefusal::NotPrimary | WriteRefusal::ClusterDown));
     let mut text = match (refusal, health.state) {
         (None | Some(WriteRefusal::Following), State::Up) => return None,
         (None | Some(WriteRefusal::Following), state) => format!("its state is {state}"),

@@ -11,7 +11,7 @@ mod refusals;
 pub(super) mod schedule;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{mem, thread};
 
 use almandine_tests::resp::info_field;
@@ -176,7 +176,14 @@ impl Sites {
 
     /// Requests a switch at `site`, which must succeed.
     fn switch(&mut self, site: usize) -> Done {
-        self.sites[site].nodes[0].call("CLUSTER STANDBY SWITCH")?;
+        // A standby that has just got its replica back is unfit until the next rehearsal and heartbeat.
+        let repaired_by = Instant::now() + Duration::from_secs(4);
+        while let Err(error) = self.sites[site].nodes[0].call("CLUSTER STANDBY SWITCH") {
+            if !error.contains("not fit to take over") || Instant::now() > repaired_by {
+                return Err(error);
+            }
+            thread::sleep(Duration::from_millis(250));
+        }
         match self.converge()? == self.active {
             true => Err(format!("the switch has failed: {}", self.describe())),
             false => Ok(()),

@@ -25,10 +25,7 @@ const KEYS: [&str; 3] = ["{b}", "{c}", "{a}"];
 pub(super) fn await_agreement(stage: &Stage, health: Health, text: &str) {
     let mut result = Ok(());
     wait_until(TIMEOUT, || {
-        result = (writes(stage, health))
-            .and_then(|()| status(stage, health, text))
-            .and_then(|()| console(stage, health))
-            .and_then(|()| alerts(stage, health));
+        result = compare(stage, health, text);
         result.is_ok()
     });
     if let Err(disagreement) = result {
@@ -37,6 +34,20 @@ pub(super) fn await_agreement(stage: &Stage, health: Health, text: &str) {
             stage.nodes.logs()
         );
     }
+}
+
+fn compare(stage: &Stage, health: Health, text: &str) -> Result<(), String> {
+    let written = writes(stage)?;
+    let copies = KEYS.map(|key| written.iter().filter(|it| **it == key).count());
+    if (copies == [1; 3]) == (health == Health::Unavailable) {
+        return Err(format!("the nodes accept writes to {written:?}"));
+    }
+    status(stage, health, text)?;
+    // The console asks its peers over the bus, so it cannot see a primary behind a partition.
+    if copies.iter().all(|it| *it < 2) {
+        console(stage, health)?;
+    }
+    alerts(stage, health)
 }
 
 fn http(stage: &Stage, node: usize, path: &str) -> Response {
@@ -65,8 +76,8 @@ fn console(stage: &Stage, health: Health) -> Result<(), String> {
     }
 }
 
-/// Compares real writes with the verdict, and with `/primary` of each node.
-fn writes(stage: &Stage, health: Health) -> Result<(), String> {
+/// Compares real writes with `/primary` of each node. Returns each key once for every node that accepts it.
+fn writes(stage: &Stage) -> Result<Vec<&'static str>, String> {
     let mut written = Vec::new();
     for node in stage.nodes.running() {
         let replies = KEYS.map(|key| {
@@ -85,10 +96,7 @@ fn writes(stage: &Stage, health: Health) -> Result<(), String> {
         }
         written.extend(accepted);
     }
-    match KEYS.iter().all(|it| written.contains(it)) == (health != Health::Unavailable) {
-        true => Ok(()),
-        false => Err(format!("only {written:?} can be written")),
-    }
+    Ok(written)
 }
 
 /// Lets Prometheus evaluate the rules on metrics that stay as they are now.

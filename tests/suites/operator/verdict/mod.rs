@@ -5,12 +5,12 @@ mod judges;
 mod stage;
 
 use std::fs;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, PermissionsExt};
 
 use almandine_cluster::health::Health::{self, Degraded, Healthy, Unavailable};
 use almandine_tests::authority::CertificateAuthority;
 use almandine_tests::cluster::Port;
-use almandine_tests::process::{Directory, LinkFault};
+use almandine_tests::process::{Directory, LinkFault, Server, Tool, build};
 
 use self::stage::{Stage, cluster, group, standalone};
 use crate::fixture::{path, run};
@@ -90,6 +90,7 @@ situations! {
         stage.on_primary("DEBUG POPULATE 1")
     };
     another_token_issuer: Some("defects"), Degraded, "token-issuer", other_issuer;
+    a_clock_that_is_an_hour_ahead: None, Degraded, "would expire keys early", fast_clock;
     a_changed_acl_file: None, Degraded, "aclfile", changed_acl_file;
     a_user_on_the_primary_alone: Some("settings-differ"), Degraded, "lacks users", || {
         group(3, "").on_primary("ACL SETUSER app on >secret")
@@ -134,18 +135,29 @@ situations! {
     a_durable_pair_without_its_replica: None, Unavailable, "almandine failover", || {
         group(2, DURABLE).without_replica()
     };
+    a_takeover_behind_a_partition: Some("two-primaries"), Unavailable, "two primaries", || {
+        let stage = stage::behind_proxies(3);
+        let replica = stage.replica();
+        stage.nodes.isolate(replica, LinkFault::Closed);
+        stage.nodes.call_ok(replica, "CLUSTER FAILOVER TAKEOVER");
+        stage
+    };
     a_lost_shard: Some("shard-without-a-primary"), Unavailable, "is down", || cluster(3, 0).without(2);
     a_seed_that_never_joins: Some("node-does-not-join"), Unavailable, "waiting for these seeds", stage::forming;
 }
 
-/// No node can see these states, so only `status` or the alerts do. They have separate tests.
-const SEEN_FROM_OUTSIDE: [&str; 2] = ["split-groups", "two-primaries"];
+/// Two separate groups have no common verdict. `availability::runbooks` tests that page.
+const NO_ONE_DEPLOYMENT: &str = "split-groups";
 
 #[test]
 fn every_runbook_has_a_situation() {
     let dir = format!("{}/../docs/guides/runbooks", almandine_tests::DIR);
     let staged = SITUATIONS.iter().filter_map(|it| it.runbook);
-    let staged = Vec::from_iter(staged.chain(SEEN_FROM_OUTSIDE).map(|it| format!("{it}.md")));
+    let staged = Vec::from_iter(
+        staged
+            .chain([NO_ONE_DEPLOYMENT])
+            .map(|it| format!("{it}.md")),
+    );
     for page in fs::read_dir(dir).expect("the manual").flatten() {
         let name = page.file_name().to_string_lossy().into_owned();
         assert!(staged.contains(&name), "{name}");
@@ -184,6 +196,23 @@ fn other_issuer() -> Stage {
     group(2, &args)
         .with_node("--token-issuer west")
         .keeping(dir)
+}
+
+fn fast_clock() -> Stage {
+    let dir = Directory::new();
+    let (library, script) = (path(&dir, "clock.so"), dir.path("almandine"));
+    let source = format!("{}/data/deployments/fast-clock.c", almandine_tests::DIR);
+    let compiler = Tool::named("cc").args(["-shared", "-fPIC", "-o", &library, &source]);
+    compiler.run(b"").success();
+    let server = build::almandine();
+    let line = format!("LD_PRELOAD='{library}' exec '{}' \"$@\"", server.display());
+    fs::write(&script, format!("#!/bin/sh\n{line}\n")).expect("a writable directory");
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).expect("a file of this user");
+    let mut stage = group(3, "");
+    let replica = stage.replica();
+    let restarted = stage.nodes.restart_as(replica, Server::at(script));
+    restarted.expect("the node starts");
+    stage.keeping(dir)
 }
 
 fn changed_acl_file() -> Stage {

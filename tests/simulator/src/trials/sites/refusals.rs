@@ -22,7 +22,7 @@ pub(super) fn check_reason(node: &Host, source: &Trial) -> Done {
         return Err(unexpected("although the source fsyncs every write"));
     }
     let snapshot_end =
-        first_snapshot_end(node).ok_or_else(|| unexpected("but has never synced"))?;
+        first_snapshot_end(node, source).ok_or_else(|| unexpected("but has never synced"))?;
     let port = node.info("replication", "master_port");
     let primary = (source.nodes.iter()).find(|it| it.port.to_string() == port);
     let primary = primary.ok_or_else(|| unexpected("which leads to no node of the source"))?;
@@ -36,10 +36,15 @@ pub(super) fn check_reason(node: &Host, source: &Trial) -> Done {
     }
 }
 
-/// Returns the offset of the node's first full resync.
-fn first_snapshot_end(node: &Host) -> Option<u64> {
+/// Returns the offset of the node's first full resync since it turned to `source`. Earlier ones formed its own site.
+fn first_snapshot_end(node: &Host, source: &Trial) -> Option<u64> {
     let (log, host) = (os::log(), format!(" host {}: ", node.id));
-    let line =
-        (log.lines()).find(|it| it.contains(&host) && it.contains("Full resync from master"))?;
+    let turns_to_source = |line: &str| {
+        let mut ports = source.nodes.iter().map(|it| format!(" port={} ", it.port));
+        line.contains("This node is now a replica") && ports.any(|it| line.contains(&it))
+    };
+    let own = log.lines().filter(|it| it.contains(&host));
+    let mut following = own.skip_while(|it| !turns_to_source(it));
+    let line = following.find(|it| it.contains("Full resync from master"))?;
     line.rsplit_once("offset=")?.1.parse().ok()
 }

@@ -13,6 +13,8 @@ const ONCE_FAILED: &[&str] = &[
     "schedules --seed 770246",
     // The rolling upgrade went on after the crash, and stopped the last nodes that had the data.
     "crash-points --seed 2395960682 --only rolling-group/none/async --points #40",
+    // A durable shard without an AOF lost its only in-sync copy, and the trial did not act as the operator.
+    "schedules --tier --seed 1736300511",
 ];
 
 simulations! {

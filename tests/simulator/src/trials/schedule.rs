@@ -9,7 +9,7 @@ use almandine_storage::Rng;
 
 use super::host::Host;
 use super::keys::{moving_slot, request};
-use super::trial::{Done, Mode, Setting, Trial};
+use super::trial::{Done, Mode, Persistence, Setting, Trial};
 use super::tripwire::{self, Fault, Trigger};
 use super::{
     Options, Subject, churn, clocks, databases, endpoint, eviction, releases, report, reshapes,
@@ -127,17 +127,40 @@ fn run_round(trial: &mut Trial, rng: &mut Rng) -> Done {
     };
     let stopped = (trial.nodes.iter()).position(|it| !it.is_started() || it.exit_code().is_some());
     trial.restart();
-    if rng.below(3) == 0 {
+    let has_second_fault = rng.below(3) == 0;
+    if has_second_fault {
         restart_exited(trial);
         strike_during_recovery(trial, stopped, rng);
         trial.restart();
     }
-    trial.wait("the deployment to recover", |trial| {
-        is_limited = is_limited && trial.nodes[victim].call(eviction::NO_LIMIT).is_err();
-        let is_settled = trial.shards().is_some();
-        !restart_exited(trial) && is_settled && !is_limited
-    })?;
+    let mut recover = |trial: &mut Trial| {
+        trial.wait("the deployment to recover", |trial| {
+            is_limited = is_limited && trial.nodes[victim].call(eviction::NO_LIMIT).is_err();
+            let is_settled = trial.shards().is_some();
+            !restart_exited(trial) && is_settled && !is_limited
+        })
+    };
+    if let Err(error) = recover(trial) {
+        if !(has_second_fault && awaits_operator(trial)) {
+            return Err(error);
+        }
+        trial.exit_code_of(&["failover", "--yes"], trial.nodes[0].port)?;
+        recover(trial)?;
+    }
     endpoint::resume(trial)
+}
+
+/// Whether a durable shard without an AOF has lost its only in-sync copy, while a replica outside that set still has its
+/// data in memory. The manual promises no automatic recovery then: either copy may lack acknowledged writes.
+fn awaits_operator(trial: &Trial) -> bool {
+    let is_waiting = |node: &Host| {
+        let states = ["group_state", "shard_state"].map(|it| node.info("replication", it));
+        states.contains(&"waiting".to_owned()) && node.info("replication", "insync_replicas") == "0"
+    };
+    trial.setting.mode == Mode::Durable
+        && trial.setting.persistence != Persistence::Aof
+        && os::log().contains("the primary restarted without its latest writes")
+        && trial.nodes.iter().any(is_waiting)
 }
 
 /// A second draw favours the primaries.

@@ -1,5 +1,5 @@
 //! `almandine failover`: the one command that promotes a node. It switches over without loss while the primary runs, and
-//! otherwise continues without it, by way of `recover.rs`.
+//! otherwise continues without it, by way of `recovery.rs`.
 
 use std::cmp::Reverse;
 
@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::deployment::{Deployment, Mode, Node, Role, State};
 use crate::members::operation::{CommonFlags, Operation};
-use crate::members::recover::{Purpose, Recovery, is_stuck};
+use crate::members::recovery::{Purpose, Recovery, is_stuck};
 use crate::output;
 
 /// How long a standalone primary pauses writes before it gives up.

@@ -5,5 +5,6 @@ pub(crate) mod failover;
 pub(crate) mod layout;
 mod operation;
 pub(crate) mod recover;
+mod recovery;
 pub(crate) mod remove;
 pub(crate) mod standby;

@@ -135,6 +135,20 @@ impl Topology {
         Some((*id, shard.copies.size))
     }
 
+    /// Returns the change that lowers the size of a group when an operator removes `node`. The Raft leader records a size
+    /// only while all members run, so it would count that node as missing. A group with a member too many keeps its size.
+    pub fn resizing_for_removal(&self, node: NodeId) -> Option<Change> {
+        let (shard, size) = self.group_size()?;
+        if self.member(node).is_none() || self.members().len() as u64 > size.members {
+            return None;
+        }
+        let smaller = GroupSize {
+            members: size.members - 1,
+            ..size
+        };
+        Some(CopiesUpdate::Size(smaller).into_change(shard))
+    }
+
     /// Marks a replica as stale until its primary finds that it has caught up.
     pub(crate) fn mark_stale(&mut self, node: NodeId) {
         if let Some(Role::Replica(id)) = self.role(node)
@@ -246,6 +260,19 @@ mod tests {
         let late = CopiesUpdate::Stale(epoch, BTreeSet::new()).into_change(shard(0));
         assert!(topology.apply(&late).is_err());
         assert_eq!(topology.shards()[&shard(0)].copies.stale, [node(1)].into());
+    }
+
+    #[test]
+    fn an_operators_removal_lowers_the_size_unless_the_member_was_one_too_many() {
+        let sized = |members| CopiesUpdate::Size(GroupSize { members, ..SHORT });
+        let mut topology = topology();
+        let resizing = topology.resizing_for_removal(node(2));
+        assert_eq!(resizing, Some(sized(3).into_change(shard(0))));
+        assert_eq!(topology.resizing_for_removal(node(7)), None);
+
+        let two = sized(2).into_change(shard(0));
+        topology.apply(&two).expect("the update is valid");
+        assert_eq!(topology.resizing_for_removal(node(2)), None);
     }
 
     #[test]

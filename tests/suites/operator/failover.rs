@@ -112,3 +112,20 @@ fn a_group_reports_a_removed_member_until_an_operator_accepts_its_size() {
     run(port, "remove --missing").success();
     wait_until_healthy(port, 3);
 }
+
+#[test]
+fn a_node_that_an_operator_removes_while_another_is_down_is_not_missing() {
+    let mut group = start_group(5, &[]);
+    let primary = with_role(&group, "master")[0];
+    group.wait("the size to be recorded", |it| {
+        it.group_field(primary, "group_recorded_size") == "5"
+    });
+    let (port, replicas) = (group.port(primary), with_role(&group, "slave"));
+    group.kill(replicas[0]);
+    run(port, &format!("remove {}", group.host_port(replicas[1]))).success();
+    assert_eq!(group.wait_for_exit(replicas[1]), Some(0));
+    for node in group.running() {
+        group.call_ok(node, "CONFIG SET cluster-dead-member-timeout 1000");
+    }
+    wait_for_status(port, |it| it["summary"].to_string().contains("3 of its 4"));
+}

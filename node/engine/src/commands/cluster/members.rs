@@ -61,7 +61,12 @@ pub(super) fn meet(call: &mut NodeCall<'_>) -> CommandResult {
 pub(super) fn forget(call: &mut NodeCall<'_>) -> CommandResult {
     let by = require_raft_member(call)?;
     let node = parse_node_id(call.args, 2).ok_or_else(|| unknown_node(call.args, 2))?;
+    let topology = call.cluster.topology();
+    let resizing = topology.and_then(|it| it.resizing_for_removal(node));
     call.cluster.forget(by, node).map_err(refusal_error)?;
+    if let Some(change) = resizing {
+        call.cluster.propose(change).map_err(refusal_error)?;
+    }
     call.reply.ok();
     Ok(())
 }

@@ -80,12 +80,7 @@ pub(crate) fn seconds(ms: u64) -> String {
 
 /// Formats a count of a noun that has a regular plural, such as `1,024 slots`.
 pub(crate) fn count(number: impl TryInto<u64>, noun: &str) -> String {
-    let number = number.try_into().unwrap_or(u64::MAX);
-    format!(
-        "{} {noun}{}",
-        indicatif::HumanCount(number),
-        if number == 1 { "" } else { "s" }
-    )
+    almandine_cluster::health::count(number.try_into().unwrap_or(u64::MAX), noun)
 }
 
 /// What a progress bar counts.

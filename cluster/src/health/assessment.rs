@@ -190,19 +190,22 @@ fn findings(facts: &Facts) -> Vec<Finding> {
 }
 
 fn lost_quorum(facts: &Facts, stops_writes: bool) -> Option<Finding> {
-    facts.lacks_quorum().then(|| match stops_writes {
-        true => Finding::new(
+    if !facts.lacks_quorum() {
+        return None;
+    }
+    if stops_writes {
+        return Some(Finding::new(
             Health::Unavailable,
             "the Raft quorum is lost",
             "Start the missing voters. To continue without them, run `almandine failover`, which shows what may be lost.",
-        ),
-        // The primary of a pair needs no lease.
-        false => Finding::new(
-            Health::Degraded,
-            "the primary accepts writes alone, and no node can join or be removed",
-            "Start the other node, or repair the link to it. If it is gone for good, run `almandine recover`.",
-        ),
-    })
+        ));
+    }
+    // The primary of a pair needs no lease.
+    Some(Finding::new(
+        Health::Degraded,
+        "the primary accepts writes alone, and no node can join or be removed",
+        "Start the other node, or repair the link to it. If it is gone for good, run `almandine recover`.",
+    ))
 }
 
 fn last_voter(facts: &Facts) -> Option<Finding> {
@@ -222,9 +225,10 @@ fn last_voter(facts: &Facts) -> Option<Finding> {
 
 fn unowned_slots(facts: &Facts) -> Option<Finding> {
     let slots = Some(facts.unowned_slots()).filter(|it| *it > 0)?;
-    let remedy = match facts.site().is_some_and(|it| it.is_standby) {
-        true => "A standby receives its slots as its shards sync with the source.",
-        false => "Start all nodes of a new cluster, or run `almandine scale` or CLUSTER ADDSLOTS.",
+    let remedy = if facts.site().is_some_and(|it| it.is_standby) {
+        "A standby receives its slots as its shards sync with the source."
+    } else {
+        "Start all nodes of a new cluster, or run `almandine scale` or CLUSTER ADDSLOTS."
     };
     let text = format!("no node is assigned to {}", count(slots as u64, "slot"));
     Some(Finding::new(Health::Unavailable, text, remedy))
@@ -325,9 +329,10 @@ fn node(facts: &Facts, index: usize) -> Option<Finding> {
         _ => node.report.cause.as_ref(),
     };
     text.extend(cause.map(|it| format!(": {it}")));
-    let health = match node.owns_keys() && (node.error.is_some() || !node.report.serves()) {
-        true => Health::Unavailable,
-        false => Health::Degraded,
+    let health = if node.owns_keys() && (node.error.is_some() || !node.report.serves()) {
+        Health::Unavailable
+    } else {
+        Health::Degraded
     };
     Some(Finding::new(health, text, remedy))
 }
@@ -385,25 +390,20 @@ fn by_state(facts: &Facts, index: usize) -> Option<(String, &'static str)> {
 
 fn absence_remedy(facts: &Facts, index: usize) -> &'static str {
     if !facts.nodes[index].owns_keys() {
-        return match facts.lacks_quorum() {
+        if facts.lacks_quorum() {
             // No member can be replaced yet. The finding about the quorum has that step.
-            true => "Start it.",
-            false => {
-                "Start it. If it is gone for good, replace it and run `almandine remove ADDRESS`."
-            }
-        };
+            return "Start it.";
+        }
+        return "Start it. If it is gone for good, replace it and run `almandine remove ADDRESS`.";
     }
     if facts.mode == Mode::Standalone {
         return "Run `almandine failover`, which shows what may be lost. Start the primary instead only if it has an AOF: its replicas resync to whatever it loads.";
     }
     let has_running_replica = (facts.replicas_of(index)).any(|it| facts.nodes[it].error.is_none());
-    match has_running_replica && !facts.lacks_quorum() {
-        true => {
-            "Start it now: in async mode, a replica with older data or none may take over after cluster-return-timeout. To promote one sooner, run `almandine failover`, which shows what may be lost."
-        }
-        false => {
-            "Start it. If no replica takes over, run `almandine failover`, which shows what may be lost."
-        }
+    if has_running_replica && !facts.lacks_quorum() {
+        "Start it now: in async mode, a replica with older data or none may take over after cluster-return-timeout. To promote one sooner, run `almandine failover`, which shows what may be lost."
+    } else {
+        "Start it. If no replica takes over, run `almandine failover`, which shows what may be lost."
     }
 }
 

@@ -37,7 +37,7 @@ use almandine_cluster::topology::{
     MirrorState, Pair, Role, SettingsDigest, Shard, SwitchStage, Topology,
 };
 use almandine_cluster::version::{ClusterVersion, Feature};
-use almandine_cluster::view::{EndpointType, Link, Peer, Routing, View};
+use almandine_cluster::view::{EndpointType, Link, Peer, Routing, Verdict, View};
 use almandine_journal::replication::Replication;
 use almandine_resources::published::Published;
 use arc_swap::ArcSwap;
@@ -127,6 +127,14 @@ pub struct DetectorStatus {
     pub availability: Availability,
     pub switchover_state: SwitchoverState,
     pub failovers: Arc<Failovers>,
+}
+
+impl DetectorStatus {
+    /// Whether `node` is a peer that does not answer, or has never been heard of.
+    pub fn is_absent(&self, node: NodeId, view: &ClusterView) -> bool {
+        let peer = self.peers.get(&node);
+        node != view.myself && peer.is_none_or(|it| it.verdict != Verdict::Reachable)
+    }
 }
 
 /// The observations of `ConfigActor`.

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use almandine_cluster::health::WriteRefusal;
 use almandine_cluster::topology::AckMode;
-use almandine_cluster::view::{State, Verdict};
+use almandine_cluster::view::State;
 use almandine_resources::moment::Moment;
 
 use super::Shared;
@@ -66,11 +66,7 @@ fn awaits_absent_replica(node: &Node, view: &ClusterView) -> bool {
         return false;
     };
     let detector = cluster.detector.get();
-    let is_absent = |replica| {
-        let peer = detector.peers.get(replica);
-        *replica != view.myself && peer.is_none_or(|it| it.verdict != Verdict::Reachable)
-    };
     shard.ack_mode == AckMode::Durable
         && !detector.has_quorum
-        && shard.in_sync.iter().any(is_absent)
+        && shard.in_sync.iter().any(|&it| detector.is_absent(it, view))
 }

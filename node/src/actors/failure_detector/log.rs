@@ -2,7 +2,6 @@
 
 use almandine_cluster::failover::{Stage, Step};
 use almandine_cluster::health::list;
-use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::NodeLabel;
 use almandine_cluster::view::Verdict;
 use almandine_engine::node::Node;
@@ -44,10 +43,7 @@ pub(super) fn failover_step(local: &Node, step: Step) {
 fn absent_members(local: &Node) -> Option<String> {
     let cluster = local.cluster.as_ref()?;
     let (view, detector) = (cluster.cluster_view(), cluster.detector.get());
-    let is_absent = |node: &&NodeId| {
-        let peer = detector.peers.get(node);
-        **node != view.myself && peer.is_none_or(|it| it.verdict != Verdict::Reachable)
-    };
-    let absent = view.topology.members().keys().filter(is_absent);
+    let members = view.topology.members().keys();
+    let absent = members.filter(|&&it| detector.is_absent(it, &view));
     Some(list(absent.map(|&it| local.address_of(it))))
 }

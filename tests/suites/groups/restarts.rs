@@ -136,6 +136,28 @@ fn a_promoted_replica_evicts_nothing_until_its_limit_is_set() {
 }
 
 #[test]
+fn a_promoted_replica_keeps_its_inherited_limit_after_a_crash() {
+    let mut group = with_witness(&[&ROOMY[..], &AOF].concat(), &[]);
+    outgrow(&mut group, 0, 1);
+    group.kill(0);
+    assert_has_all_sessions(&group, 1);
+    let limit = field(&group, 1, "maxmemory_inherited");
+    let file = group.dir(1).path("nodes.conf.limit");
+    group.wait("the limit to be stored", |_| file.exists());
+    group.allow_warning("is left without a primary");
+    group.add_args(1, &["--maxmemory", "6mb"]);
+    for _ in 0..2 {
+        group.kill(1);
+        group.restart(1).expect("the server starts");
+        assert_has_all_sessions(&group, 1);
+        assert_eq!(field(&group, 1, "maxmemory_inherited"), limit);
+    }
+
+    group.call_ok(1, "CONFIG SET maxmemory 100mb");
+    group.wait("the record to be removed", |_| !file.exists());
+}
+
+#[test]
 fn in_durable_mode_a_fit_replica_is_preferred_to_one_with_an_unconfirmed_write() {
     let durable = ["--ack-mode", "durable", "--isr-timeout", "60000"];
     let plan = Plan::new().mode(ClusterMode::Group).proxies();
@@ -240,6 +262,51 @@ fn a_node_from_an_older_disk_rejoins_by_itself() {
     group.restart(restored).expect("the server starts");
     wait_for_reply(&group, restored, "GET later", &Value::bulk("1"));
     wait_until_healthy(&group);
+}
+
+/// Returns a stopped group whose primary, node 0, has the disk of an earlier clean stop. Only node 1 has the key `later`.
+fn group_with_restored_primary() -> Cluster {
+    let mut group = with_witness(&AOF, &[]);
+    let disk = Directory::new();
+    wait_for_link(&group, 1, 0);
+    // With its replica stopped first, the primary keeps its role.
+    [1, 0].into_iter().for_each(|node| stop(&mut group, node));
+    copy_files(group.dir(0), &disk);
+    group.restart(0).expect("the server starts");
+    wait_for_reply(&group, 0, "SET later 1", &Value::ok());
+    group.restart(1).expect("the server starts");
+    wait_for_reply(&group, 1, "GET later", &Value::bulk("1"));
+    wait_for_link(&group, 1, 0);
+    [2, 1, 0]
+        .into_iter()
+        .for_each(|node| stop(&mut group, node));
+    group.erase(0).expect("the files can be removed");
+    copy_files(&disk, group.dir(0));
+    group
+}
+
+#[test]
+fn a_restored_primary_yields_to_a_replica_that_has_started_before_it() {
+    let mut group = group_with_restored_primary();
+    group.restart(1).expect("the server starts");
+    group.wait("the replica to load", |it| field(it, 1, "loading") == "0");
+    group.restart(0).expect("the server starts");
+    wait_for_reply(&group, 1, "SET later 2 XX", &Value::ok());
+    wait_for_reply(&group, 0, "GET later", &Value::bulk("2"));
+}
+
+#[test]
+fn a_replica_quarantines_what_a_restored_primary_that_already_serves_lacks() {
+    let mut group = group_with_restored_primary();
+    for node in [2, 0] {
+        group.restart(node).expect("the server starts");
+    }
+    wait_for_reply(&group, 0, "SET other 1", &Value::ok());
+    group.restart(1).expect("the server starts");
+    wait_for_reply(&group, 1, "GET other", &Value::bulk("1"));
+    group.wait("status to name the quarantine", |it| {
+        tool(it, 0, &["status"]).contains("almandine quarantine")
+    });
 }
 
 #[test]

@@ -73,6 +73,8 @@ pub enum Effect {
     Rehearse,
     /// An incident was recorded: store the history.
     SaveHistory,
+    /// The inherited memory limit has changed: store it.
+    SaveInheritedLimit,
     /// Start or abort a shutdown.
     Shutdown(Shutdown),
 }

@@ -9,6 +9,7 @@ use almandine_catalog::params::Params;
 use tracing::{info, warn};
 
 use super::Node;
+use super::effects::Effect;
 use super::role::RoleMessage;
 
 #[derive(Debug, Default)]
@@ -17,12 +18,6 @@ pub(super) struct InheritedLimit {
     bytes: AtomicU64,
     /// Whether the node has followed a primary since it last was one. A restarted primary has not.
     has_followed: AtomicBool,
-}
-
-impl InheritedLimit {
-    pub(super) fn clear(&self) {
-        self.bytes.store(0, Relaxed);
-    }
 }
 
 impl Node {
@@ -38,9 +33,11 @@ impl Node {
         params.maxmemory.max(self.inherited_limit())
     }
 
-    /// Keeps the limit of the previous process. Call this once the data is loaded.
-    pub fn restore_inherited_limit(&self, bytes: u64) {
-        self.inherited.bytes.store(bytes, Relaxed);
+    /// Sets the inherited limit; 0 returns to `maxmemory`.
+    pub fn set_inherited_limit(&self, bytes: u64) {
+        if self.inherited.bytes.swap(bytes, Relaxed) != bytes {
+            self.effects.emit(Effect::SaveInheritedLimit);
+        }
     }
 
     /// Call this before the node takes a role that the cluster has committed.
@@ -48,7 +45,7 @@ impl Node {
         match role {
             RoleMessage::FollowPrimary { .. } => {
                 self.inherited.has_followed.store(true, Relaxed);
-                self.inherited.clear();
+                self.set_inherited_limit(0);
             }
             RoleMessage::BecomePrimary if self.inherited.has_followed.swap(false, Relaxed) => {
                 let maxmemory = self.params().maxmemory;
@@ -56,7 +53,7 @@ impl Node {
                     && let Some(limit) = (self.capabilities())
                         .limit_to_inherit(self.rehearsals.latest().primary.as_ref())
                 {
-                    self.inherited.bytes.store(limit, Relaxed);
+                    self.set_inherited_limit(limit);
                     warn!(
                         maxmemory,
                         limit,
@@ -71,7 +68,7 @@ impl Node {
     /// Returns to `maxmemory` once the data fits.
     pub(crate) fn review_inherited_limit(&self) {
         if self.inherited_limit() > 0 && self.needed_memory() <= self.params().maxmemory {
-            self.inherited.clear();
+            self.set_inherited_limit(0);
             info!("The data fits into maxmemory again");
         }
     }

@@ -495,7 +495,7 @@ impl Node {
             });
         }
         if has_changed("maxmemory") {
-            self.inherited.clear();
+            self.set_inherited_limit(0);
         }
         self.publish(params);
         self.effects

@@ -5,23 +5,23 @@
 //! does not know the file counts its starts too, so the record expires if one has run in between.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use almandine_catalog::params::Params;
 use almandine_cluster::id::NodeId;
-use almandine_storage::formats::disk::{replace_file, sync_parent};
+use almandine_storage::formats::disk::replace_file;
 
-use super::membership::config_file;
+use super::membership::{remove_record, sibling_of_config_file};
+use super::saved_limit::SavedLimit;
 
 const AOF: &str = "aof";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct CleanStop {
     pub(crate) file: FinalFile,
-    pub(crate) maxmemory: u64,
-    /// The limit that the node had in place of `maxmemory`, or 0. Without it, a restart would evict keys.
-    pub(crate) inherited_limit: u64,
+    /// Commit `06123b5` has no other record of the limit, and needs this one to read the line.
+    pub(crate) limit: SavedLimit,
 }
 
 /// The file that had all of the node's data at its stop.
@@ -51,18 +51,15 @@ impl CleanStop {
     pub(super) fn read(params: &Params, node: NodeId, start: u64) -> Option<CleanStop> {
         let line = fs::read_to_string(path(params)).ok()?;
         let rest = line.strip_prefix(&format!("{node} {start} "))?;
-        let mut words = rest.split_whitespace();
-        let file = match words.next()? {
+        let (file, limit) = rest.split_once(' ')?;
+        let file = match file {
             AOF => FinalFile::Aof,
             fingerprint => FinalFile::Snapshot {
                 fingerprint: fingerprint.to_owned(),
             },
         };
-        Some(CleanStop {
-            file,
-            maxmemory: words.next()?.parse().ok()?,
-            inherited_limit: words.next()?.parse().ok()?,
-        })
+        let limit = SavedLimit::parse(limit)?;
+        Some(CleanStop { file, limit })
     }
 
     /// Leaves the record for the start that follows the current one, whose number is `start`.
@@ -71,22 +68,16 @@ impl CleanStop {
             FinalFile::Aof => AOF,
             FinalFile::Snapshot { fingerprint } => fingerprint,
         };
-        let (next, maxmemory, limit) = (start + 1, self.maxmemory, self.inherited_limit);
-        let line = format!("{node} {next} {file} {maxmemory} {limit}\n");
+        let line = format!("{node} {} {file} {}\n", start + 1, self.limit);
         replace_file(&path(params), &[line.as_bytes()], 0o666)
     }
 
     /// Removes the record durably. The node must do this before it takes a write, or a crash would pass for a clean stop.
     pub(crate) fn remove(params: &Params) -> io::Result<()> {
-        match fs::remove_file(path(params)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            result => result.and_then(|()| sync_parent(&path(params))),
-        }
+        remove_record(&path(params))
     }
 }
 
 fn path(params: &Params) -> PathBuf {
-    let mut path = config_file(params).into_os_string();
-    path.push(".stopped");
-    path.into()
+    sibling_of_config_file(params, "stopped")
 }

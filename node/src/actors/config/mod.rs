@@ -35,6 +35,7 @@ mod names;
 mod nodes_conf_import;
 pub mod removed_file;
 mod requests;
+pub(super) mod saved_limit;
 mod seeds;
 
 use std::collections::BTreeSet;

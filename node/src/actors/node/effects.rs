@@ -7,7 +7,7 @@ use almandine_engine::node::effects::Effect;
 use tracing::warn;
 
 use super::NodeActor;
-use super::messages::{RebindRequest, ShutdownRequest};
+use super::messages::{RebindRequest, SaveInheritedLimit, ShutdownRequest};
 use crate::actors::config::messages::{ChangeCluster, ParametersChanged, SwitchPrimary};
 use crate::actors::config::{Carriers, ConfigActor};
 use crate::actors::handshake::Handshakes;
@@ -107,6 +107,7 @@ impl Addresses {
             }
             Effect::Rehearse => send_to(&self.rehearsal, |to| to.do_send(Rehearse)),
             Effect::SaveHistory => send_to(&self.history, |to| to.do_send(Save)),
+            Effect::SaveInheritedLimit => send_to(&self.root, |to| to.do_send(SaveInheritedLimit)),
             Effect::Shutdown(request) => {
                 send_to(&self.root, |to| to.do_send(ShutdownRequest(request)))
             }

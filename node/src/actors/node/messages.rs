@@ -1,4 +1,4 @@
-//! The shutdown message of `NodeActor`.
+//! The messages that `NodeActor` accepts from the engine and from signal handlers.
 
 use actix::Message;
 use almandine_engine::node::effects::{Rebind, Shutdown};
@@ -12,3 +12,8 @@ pub struct ShutdownRequest(pub Shutdown);
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct RebindRequest(pub Rebind);
+
+/// Stores the memory limit that the node has inherited, or that it has none any more.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub struct SaveInheritedLimit;

@@ -2,11 +2,12 @@
 //!
 //! [`run`](crate::run) starts `NodeActor` on the control thread. It owns the other threads and top-level actors, starts
 //! them in order and coordinates the shutdown. It accepts `ShutdownRequest`, `RebindRequest`, `Recovered`,
-//! `ShutdownReady`, `FinalSaveDone` and `ChildExited`. It restarts the listener and the HTTP server; if any other
-//! top-level actor exits, it stops the actor system and the process exits.
+//! `SaveInheritedLimit`, `ShutdownReady`, `FinalSaveDone` and `ChildExited`. It restarts the listener and the HTTP
+//! server; if any other top-level actor exits, it stops the actor system and the process exits.
 
 mod effects;
 mod endpoint;
+mod inherited_limit;
 pub mod messages;
 mod rebind;
 mod scavenger;
@@ -290,13 +291,10 @@ impl NodeActor {
     }
 
     fn use_up_clean_stop(&mut self) -> io::Result<()> {
-        let (Some(record), params) = (self.clean_stop.take(), self.node.params()) else {
-            return Ok(());
-        };
-        if record.maxmemory == params.maxmemory {
-            self.node.restore_inherited_limit(record.inherited_limit);
+        match self.clean_stop.take() {
+            Some(_) => CleanStop::remove(&self.node.params()),
+            None => Ok(()),
         }
-        CleanStop::remove(&params)
     }
 
     /// Restarts the journal at the end of the loaded files and starts `PersistenceActor`.
@@ -513,6 +511,7 @@ impl Handler<Recovered> for NodeActor {
             return;
         }
         let is_complete = self.is_complete(&loaded);
+        self.restore_inherited_limit();
         if let Err(error) = self.use_up_clean_stop() {
             error!(%error, "Cannot remove the record of the last clean stop; check that dir is writable");
             return System::current().stop_with_code(1);

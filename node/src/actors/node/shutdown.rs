@@ -19,6 +19,7 @@ use tracing::{error, info, warn};
 use super::NodeActor;
 use super::messages::ShutdownRequest;
 use crate::actors::config::clean_stop::{CleanStop, FinalFile};
+use crate::actors::config::saved_limit::SavedLimit;
 use crate::actors::endpoint;
 use crate::actors::failure_detector::messages::{PrepareShutdown, ShutdownReady};
 use crate::actors::persistence::messages::{FinalSave, FinalSaveDone, Finish};
@@ -264,8 +265,7 @@ impl NodeActor {
         };
         let record = file.map(|file| CleanStop {
             file,
-            maxmemory: params.maxmemory,
-            inherited_limit: self.node.inherited_limit(),
+            limit: SavedLimit::of(&self.node),
         });
         let view = cluster.cluster_view();
         let written = record.and_then(|it| it.write(&params, view.myself, view.incarnation));

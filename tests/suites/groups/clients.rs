@@ -6,7 +6,7 @@ use almandine_tests::process::wait_until;
 use almandine_tests::resp::{Client, Value, info_field};
 
 use crate::groups::fixture::{
-    NOT_SERVING, READONLY, TIMEOUT, error, group, wait_for_reply, wait_until_healthy,
+    NOT_SERVING, READONLY, TIMEOUT, error, group, is_read_only, wait_for_reply, wait_until_healthy,
 };
 
 #[test]
@@ -86,9 +86,8 @@ fn replica_serves_reads_or_redirects_on_request() {
 fn write_until_refused(client: &mut Client) -> bool {
     loop {
         match client.line("INCR count") {
-            Ok(reply) if reply.is_error() => {
-                return reply.text().is_some_and(|it| it.starts_with(READONLY));
-            }
+            // The write may come before or after the node has learned of its demotion.
+            Ok(reply) if reply.is_error() => return is_read_only(&reply),
             Ok(_) => {}
             Err(_) => return false,
         }

@@ -14,6 +14,11 @@ pub(crate) const READONLY: &str = "READONLY You can't write against a read only 
 pub(crate) const NOT_SERVING: &str = "READONLY You can't write against a read only replica. \
     This node is waiting for others before it serves as the primary; see `almandine status`.";
 
+/// Whether a node has refused a write as a replica, or as a primary that does not serve.
+pub(crate) fn is_read_only(reply: &Value) -> bool {
+    [READONLY, NOT_SERVING].map(error).contains(reply)
+}
+
 /// An error reply.
 pub(crate) fn error(text: impl AsRef<str>) -> Value {
     Value::Error(text.as_ref().as_bytes().to_vec())

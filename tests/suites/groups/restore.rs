@@ -8,7 +8,7 @@ use std::time::Duration;
 use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, wait_until};
 use almandine_tests::resp::Value;
 
-use crate::groups::fixture::{NOT_SERVING, READONLY, TIMEOUT, error};
+use crate::groups::fixture::{NOT_SERVING, TIMEOUT, error, is_read_only};
 use crate::groups::seeded::{Member, field, members, members_with_seeds, wait_for_single_group};
 
 fn run(member: &Member) -> ServerProcess {
@@ -92,11 +92,6 @@ fn a_node_with_a_backup_keeps_its_keys_when_empty_nodes_have_met_first() {
     expect_one_group(&nodes, &members);
 }
 
-/// Whether a node is waiting as the primary or as a replica.
-fn is_read_only(reply: &Value) -> bool {
-    [READONLY, NOT_SERVING].map(error).contains(reply)
-}
-
 #[test]
 fn different_backups_block_writes_and_log_reason() {
     let members = members(2);
@@ -105,7 +100,7 @@ fn different_backups_block_writes_and_log_reason() {
     for node in run_all(&members).iter().rev() {
         let is_logged = wait_until(TIMEOUT, || node.log().contains("both have keys"));
         assert!(is_logged, "{}", node.log());
-        assert!(is_read_only(&call(node, "SET a 1")));
+        assert_eq!(call(node, "SET a 1"), error(NOT_SERVING));
     }
 }
 

@@ -90,6 +90,9 @@ fn a_standby_reports_endpoint_clients_that_the_active_site_cannot_serve() {
     let (mut first, second) = (Site::group(plan().endpoints(), 1), Site::group(plan(), 1));
     first.allow_warning("Cannot forward requests to the other site");
     second.follow(&first.host_port(0));
+    await_printed(&first, "standby switch --dry-run", "has no endpoint-port");
+    let refusal = first.call(0, "CLUSTER STANDBY SWITCH").text();
+    assert!(refusal.is_some_and(|it| it.contains("not fit to take over")));
     await_printed(&first, "standby switch --force", "Switched in");
     wait_until_healthy(first.port(0), 1);
 

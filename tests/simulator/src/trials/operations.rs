@@ -415,11 +415,15 @@ fn promote(trial: &mut Trial) -> Done {
 }
 
 pub(super) fn run_tool(trial: &mut Trial, args: &[&str], port: u16) -> Done {
+    start_tool(trial, args, port);
+    await_tool(trial)
+}
+
+pub(super) fn start_tool(trial: &mut Trial, args: &[&str], port: u16) {
     trial.tool.args.clear();
     trial.tool.add_args(args);
     trial.tool.add_args(&["--node", &port.to_string()]);
     trial.tool.start();
-    await_tool(trial)
 }
 
 fn await_tool(trial: &mut Trial) -> Done {

@@ -144,7 +144,10 @@ fn run_round(trial: &mut Trial, rng: &mut Rng) -> Done {
         if !(has_second_fault && awaits_operator(trial)) {
             return Err(error);
         }
-        trial.exit_code_of(&["failover", "--yes"], trial.nodes[0].port)?;
+        let code = trial.exit_code_of(&["failover", "--yes"], trial.nodes[0].port)?;
+        if code != 0 {
+            return Err(format!("failover has exited with {code}"));
+        }
         recover(trial)?;
     }
     endpoint::resume(trial)

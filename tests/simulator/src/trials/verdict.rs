@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::host::Host;
 use super::keys::{TAGS, request};
+use super::operations::start_tool;
 use super::trial::Trial;
 
 /// Longer than the timeouts of all requests of a subcommand.
@@ -24,10 +25,7 @@ pub(super) enum Verdict {
 impl Trial {
     /// Runs a subcommand to its end, and returns its exit code.
     pub(super) fn exit_code_of(&mut self, args: &[&str], port: u16) -> Result<i32, String> {
-        self.tool.args.clear();
-        self.tool.add_args(args);
-        self.tool.add_args(&["--node", &port.to_string()]);
-        self.tool.start();
+        start_tool(self, args, port);
         let deadline = Instant::now() + TOOL_TIMEOUT;
         while self.tool.exit_code().is_none() && Instant::now() < deadline {
             sleep(POLL);

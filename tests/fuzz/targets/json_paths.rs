@@ -2,8 +2,8 @@
 #![no_main]
 
 use almandine_storage::Json;
-use almandine_storage::types::json::{Dialect, Edit, Edits, Error, Evaluator, Lookup, Path};
 use almandine_storage::primitives::work::Budget;
+use almandine_storage::types::json::{Dialect, Edit, Edits, Error, Evaluator, Lookup, Path};
 use libfuzzer_sys::fuzz_target;
 
 fn delete(document: &mut Json, text: &[u8]) -> Result<usize, Error> {

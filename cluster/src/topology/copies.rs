@@ -136,10 +136,13 @@ impl Topology {
     }
 
     /// Returns the change that lowers the size of a group when an operator removes `node`. The Raft leader records a size
-    /// only while all members run, so it would count that node as missing. A group with a member too many keeps its size.
+    /// only while all members run, so it would count that node as missing.
+    ///
+    /// A group with a member too many keeps its size. So does one that is short, or replacing a node would hide that.
     pub fn resizing_for_removal(&self, node: NodeId) -> Option<Change> {
         let (shard, size) = self.group_size()?;
-        if self.member(node).is_none() || self.members().len() as u64 > size.members {
+        let has_surplus = self.members().len() as u64 > size.members;
+        if self.member(node).is_none() || has_surplus || size.is_short {
             return None;
         }
         let smaller = GroupSize {
@@ -263,15 +266,22 @@ mod tests {
     }
 
     #[test]
-    fn an_operators_removal_lowers_the_size_unless_the_member_was_one_too_many() {
-        let sized = |members| CopiesUpdate::Size(GroupSize { members, ..SHORT });
+    fn an_operators_removal_lowers_the_size_of_a_group_that_is_neither_short_nor_too_large() {
+        let sized = |members| {
+            let size = GroupSize {
+                members,
+                is_short: false,
+            };
+            CopiesUpdate::Size(size).into_change(shard(0))
+        };
         let mut topology = topology();
-        let resizing = topology.resizing_for_removal(node(2));
-        assert_eq!(resizing, Some(sized(3).into_change(shard(0))));
+        assert_eq!(topology.resizing_for_removal(node(2)), None);
+
+        topology.apply(&sized(3)).expect("the update is valid");
+        assert_eq!(topology.resizing_for_removal(node(2)), Some(sized(2)));
         assert_eq!(topology.resizing_for_removal(node(7)), None);
 
-        let two = sized(2).into_change(shard(0));
-        topology.apply(&two).expect("the update is valid");
+        topology.apply(&sized(2)).expect("the update is valid");
         assert_eq!(topology.resizing_for_removal(node(2)), None);
     }
 

@@ -17,7 +17,6 @@ fn a_durable_pair_fails_over_in_both_directions_and_loses_nothing() {
         "yes",
     ];
     let mut pair = start_group(2, &durable);
-    pair.allow_warning("truncat");
     let mut primary = with_role(&pair, "master")[0];
     for (round, victim) in ["primary", "primary", "replica"].into_iter().enumerate() {
         pair.call_ok(primary, "INCR count");

@@ -183,7 +183,10 @@ impl Cluster {
     /// Kills a node with SIGKILL.
     pub fn kill(&mut self, number: usize) {
         // Dropping the handle kills the process; the directory remains.
-        self.nodes[number].process = None;
+        if self.nodes[number].process.take().is_some() {
+            // The signal can end a write between two pages.
+            self.allow_warning("The AOF ends with an incomplete command");
+        }
         self.nodes[number].is_frozen = false;
     }
 

@@ -257,6 +257,9 @@ impl Failover {
         {
             data.priority = DataState::UNVERIFIED;
         }
+        if self.would_block_earlier_release() {
+            data.is_complete = false;
+        }
         Some(data)
     }
 }

@@ -139,6 +139,20 @@ impl Failover {
         self.health.has_unfit_standby || peers.any(|(it, _)| it.has_unfit_standby)
     }
 
+    /// Whether this replica has restarted from its final snapshot outside the in-sync set, under a primary of an earlier
+    /// release. After a power loss, that primary would take a complete copy for data that is still in memory, and wait for
+    /// an operator. A replica of its own release calls every snapshot incomplete.
+    pub(super) fn would_block_earlier_release(&self) -> bool {
+        let shard = self.local.shard_and_primary();
+        let Some(shard) = shard.and_then(|(id, _)| self.local.shard(id)) else {
+            return false;
+        };
+        self.standings.runs_earlier_release(shard.primary)
+            && !shard.may_promote(self.local.id())
+            && !self.health.has_aof
+            && self.own_gap() == Some(Gap::Stopped)
+    }
+
     fn own_gap(&self) -> Option<Gap> {
         let (standings, data) = (&self.standings, self.local.data()?);
         let (_, primary) = self.local.shard_and_primary()?;

@@ -15,6 +15,8 @@ const ONCE_FAILED: &[&str] = &[
     "crash-points --seed 2395960682 --only rolling-group/none/async --points #40",
     // A durable shard without an AOF lost its only in-sync copy, and the trial did not act as the operator.
     "schedules --tier --seed 1736300511",
+    // A node that stood for an earlier release read the record of a clean stop.
+    "crash-points --seed 1075066535 --only rolling-group/snapshots/durable --every 47",
 ];
 
 simulations! {

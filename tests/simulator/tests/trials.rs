@@ -61,6 +61,8 @@ simulations! {
     // `.ci/nightly` runs all points and settings.
     fn a_rolling_upgrade_and_its_rollback_survive_failovers_and_crashes() {
         pass("crash-points --only rolling-group/none/durable,rolling-cluster/aof/durable --every 41");
+        // A cleanly stopped replica has the only complete copy, and its primary runs an earlier release.
+        pass("crash-points --only rolling-group/snapshots/durable --points power");
     }
 
     fn eviction_needs_a_lease_and_reaches_the_replicas() {

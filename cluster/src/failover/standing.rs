@@ -141,7 +141,7 @@ impl Failover {
 
     /// Whether this replica has restarted from its final snapshot outside the in-sync set, under a primary of an earlier
     /// release. After a power loss, that primary would take a complete copy for data that is still in memory, and wait for
-    /// an operator. A replica of its own release calls every snapshot incomplete.
+    /// an operator. The replicas of that release report every snapshot as incomplete.
     pub(super) fn would_block_earlier_release(&self) -> bool {
         let shard = self.local.shard_and_primary();
         let Some(shard) = shard.and_then(|(id, _)| self.local.shard(id)) else {

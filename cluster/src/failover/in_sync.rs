@@ -178,10 +178,24 @@ impl InSyncTracker {
 
     /// Call this only if this primary has not served.
     pub(super) fn reinstate_predecessor(&mut self, now: u64, local: &mut LocalView) {
+        if let Some(node) = self.predecessor.and_then(|it| it.to_reinstate(local)) {
+            self.admit(node, now, local);
+        }
+    }
+
+    /// Proposes to add a replica without a sync. Call this only if this primary has incomplete data and has not served.
+    pub(super) fn admit(&mut self, replica: NodeId, now: u64, local: &mut LocalView) {
         if let Some(state) = &mut self.state
             && !state.awaits_proposal(now)
-            && let Some(update) = self.predecessor.and_then(|it| it.reinstatement(local))
+            && let Some(shard) = local.shard(state.shard)
         {
+            let update = InSync {
+                shard: state.shard,
+                expected_epoch: shard.epoch,
+                expected_revision: shard.revision,
+                ack_mode: shard.ack_mode,
+                replicas: shard.in_sync.iter().copied().chain([replica]).collect(),
+            };
             state.record_proposal(&update, now);
             local.propose(Change::SetInSync(update));
             self.update(now, local);

@@ -8,7 +8,7 @@
 
 use super::LocalView;
 use crate::id::{NodeId, ShardId};
-use crate::topology::{InSync, RaftId, Role};
+use crate::topology::{RaftId, Role};
 
 /// The primary that this node last had as a replica.
 #[derive(Debug, Clone, Copy)]
@@ -30,19 +30,13 @@ impl Predecessor {
         })
     }
 
-    /// Returns the update that adds it to the in-sync set, if this node has succeeded it.
-    pub(super) fn reinstatement(self, local: &LocalView) -> Option<InSync> {
+    /// Returns the node, if this node has succeeded it and it is outside the in-sync set.
+    pub(super) fn to_reinstate(self, local: &LocalView) -> Option<NodeId> {
         let shard = local.shard(self.shard)?;
         let is_due = shard.primary == local.id()
             && !shard.may_promote(self.node)
             && local.topology()?.member(self.node)?.raft_id == self.raft_id
             && local.role(self.node) == Some(Role::Replica(self.shard));
-        is_due.then(|| InSync {
-            shard: self.shard,
-            expected_epoch: shard.epoch,
-            expected_revision: shard.revision,
-            ack_mode: shard.ack_mode,
-            replicas: shard.in_sync.iter().copied().chain([self.node]).collect(),
-        })
+        is_due.then_some(self.node)
     }
 }

@@ -22,6 +22,8 @@ enum Choice {
     Wait,
     Serve,
     YieldTo(NodeId, DataState),
+    /// This replica has the newest snapshot, and must join the in-sync set before it can be promoted.
+    Admit(NodeId),
 }
 
 impl Failover {
@@ -101,13 +103,16 @@ impl Failover {
 
     /// Returns whether the wait for a member is over: it is known to be empty, or it has not served in time.
     fn has_given_up_on(&self, node: NodeId, now: u64) -> bool {
-        if Bug::EndlessWait.is_planted() {
-            return false;
-        }
+        let is_absent = node != self.local.id() && self.fresh_report(node, now).is_none();
+        let is_over = (is_absent && self.is_emptied(node, now)) || self.is_overdue(node, now);
+        is_over && !Bug::EndlessWait.is_planted()
+    }
+
+    /// Returns whether `cluster-return-timeout` has passed since the member started, or was last heard from.
+    pub(super) fn is_overdue(&self, node: NodeId, now: u64) -> bool {
         let since = match self.fresh_report(node, now) {
             _ if node == self.local.id() => self.loading_at,
             Some(_) => self.detector.started_at(node),
-            None if self.is_emptied(node, now) => return true,
             None => self.detector.reported_at(node),
         };
         let timeout = self.local.settings().return_timeout_ms;
@@ -145,6 +150,7 @@ impl Failover {
                 let (local, detector) = (&mut self.local, &self.detector);
                 self.lease.yield_to(wait.shard, node, now, local, detector);
             }
+            Choice::Admit(node) => self.in_sync.admit(node, now, &mut self.local),
             Choice::Wait => {}
         }
         false
@@ -173,8 +179,12 @@ impl Failover {
             |&&(node, data): &&(NodeId, DataState)| data.is_promotable() && shard.may_promote(node);
         let rank =
             |&&(node, data): &&(NodeId, DataState)| (data.position, Reverse(data.priority), node);
-        let partial = reports.iter().filter(|(_, data)| !data.is_complete);
-        let newest = partial.filter(may_serve).max_by_key(rank);
+        // Without an AOF, the in-sync set says nothing about whose files are the newest.
+        let partial = reports.iter().filter(|&&(node, data)| {
+            let is_permitted = shard.may_promote(node) || !self.health.has_aof;
+            !data.is_complete && data.is_promotable() && is_permitted
+        });
+        let newest = partial.max_by_key(rank);
         let newest = newest.filter(|(_, data)| data.position.offset > 0 && data.position > own);
         let best = newest.map_or(own, |(_, data)| data.position);
         // A complete replica can be so stale that a snapshot has more.
@@ -187,12 +197,10 @@ impl Failover {
         }
         // The others may not be promoted, and only an operator can decide to do without their data. One that has itself
         // restarted is merely another set of files.
+        let has_stopped = |node| self.standing_of(node, now).gap == Some(Gap::Stopped);
         let needs_operator = |&(node, data): &(NodeId, DataState)| {
             let is_ahead = data.position.epoch > best.epoch || data.position.offset > best.offset;
-            match (
-                self.standing_of(node, now).gap == Some(Gap::Stopped),
-                is_durable,
-            ) {
+            match (has_stopped(node), is_durable) {
                 (false, true) => true,
                 (false, false) => is_ahead,
                 // Without an AOF, the loss of the writes since a snapshot is no surprise that an operator must confirm.
@@ -200,9 +208,16 @@ impl Failover {
                 (true, false) => is_ahead && !self.has_given_up_on(self.local.id(), now),
             }
         };
-        if complete.into_iter().any(needs_operator) {
+        if complete.clone().any(needs_operator) {
             return Choice::Wait;
         }
-        newest.map_or(Choice::Serve, |&(node, data)| Choice::YieldTo(node, data))
+        // What remains are final snapshots. A successor reports a later epoch, although its own snapshot may be older.
+        let further =
+            complete.filter(|(_, it)| it.is_promotable() && it.position.offset > best.offset);
+        match further.max_by_key(rank).or(newest) {
+            None => Choice::Serve,
+            Some(&(node, data)) if shard.may_promote(node) => Choice::YieldTo(node, data),
+            Some(&(node, _)) => Choice::Admit(node),
+        }
     }
 }

@@ -100,7 +100,7 @@ impl fmt::Display for Event {
                 };
                 let cause = match (cause, reason) {
                     (Cause::Forced, _) => "forced by an operator",
-                    (Cause::Takeover, _) => "takeover without a quorum",
+                    (Cause::Takeover, _) => "takeover by an operator",
                     (_, Some(reason)) => reason,
                     (Cause::Automatic, None) => "automatic; only the nodes involved know the cause",
                     (Cause::Planned, None) => "planned switchover",

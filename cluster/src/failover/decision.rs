@@ -229,8 +229,12 @@ impl Failover {
         }
     }
 
-    fn failover_reason(&self, primary: NodeId) -> &'static str {
-        if self.detector.has_exited(primary) {
+    fn failover_reason(&self, shard: &Shard, now: u64) -> &'static str {
+        let primary = shard.primary;
+        let is_absent = self.fresh_report(primary, now).is_none();
+        if shard.ack_mode == AckMode::Async && is_absent && self.is_overdue(primary, now) {
+            "the primary did not return within cluster-return-timeout; writes that only it has are missing, and it quarantines them when it returns"
+        } else if self.detector.has_exited(primary) {
             "the primary's process has exited"
         } else if self.detector.verdict(primary) == Verdict::Failed {
             "the primary missed heartbeats"
@@ -347,7 +351,7 @@ impl Failover {
             return;
         }
         let (started_at, fence) = (failover.started_at, failover.fence);
-        let reason = self.failover_reason(primary);
+        let reason = self.failover_reason(shard_state, now);
         if let Some(failover) = self.decisions.failovers.get_mut(&shard)
             && !std::mem::replace(&mut failover.is_logged, true)
         {

@@ -357,6 +357,7 @@ impl Failover {
         self.history.detect_primary_change(
             before,
             now.ms,
+            self.started_at,
             &mut self.local,
             &self.detector,
             &self.switchovers,

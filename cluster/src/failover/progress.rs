@@ -166,6 +166,7 @@ impl FailoverHistory {
         &mut self,
         before: Option<(ShardId, NodeId)>,
         now: u64,
+        process_started_at: u64,
         local: &mut LocalView,
         detector: &Detector,
         switchovers: &Switchovers,
@@ -190,12 +191,12 @@ impl FailoverHistory {
             return;
         }
         let forced = self.forced.filter(|forced| now < forced.at + FORCED_MS);
-        let last_seen_at = detector.reported_at(from);
+        // A node that has not heard from the old primary has been without it at least since its own start.
+        let last_seen_at = detector.reported_at(from).max(process_started_at);
         let (cause, started_at) = match (switchovers.proposed(), forced) {
             (Some(planned), _) => planned,
             (None, Some(Forced { cause, at, .. })) => (cause, at),
-            (None, None) if last_seen_at > 0 => (Cause::Automatic, last_seen_at),
-            (None, None) => (Cause::Automatic, now),
+            (None, None) => (Cause::Automatic, last_seen_at),
         };
         self.pending_promotion = Some(PendingPromotion {
             shard,
@@ -299,6 +300,8 @@ impl Failover {
             };
             match verdict {
                 Verdict::Reachable => {}
+                // The step would become the failover's reason in the history, although this node has seen nothing.
+                Verdict::Suspected if self.detector.reported_at(node) == 0 => {}
                 Verdict::Suspected => {
                     let reason = match self.detector.has_exited(node) {
                         true => "the primary's process has exited",

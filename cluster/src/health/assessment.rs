@@ -365,7 +365,7 @@ fn by_state(facts: &Facts, index: usize) -> Option<(String, &'static str)> {
         State::Lagging => ("is too far behind its primary", LAG_REMEDY),
         State::Disconnected => (
             "has no link to its primary",
-            "It reconnects by itself once the primary serves. If that does not happen, read the replica's log.",
+            "It keeps trying to connect. If its primary serves, the replica's log says why that fails.",
         ),
         State::Differs => (
             "cannot be promoted, because its number of keys differs from the primary's",

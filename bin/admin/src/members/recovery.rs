@@ -379,13 +379,13 @@ fn describe_missing_replicas(deployment: &Deployment, repairs: &[Repair]) -> Str
             .required_replicas()
             .checked_sub(replicas)
             .filter(|it| *it > 0)?;
-        let (failing, setting) = match node.numeric_param("min-replicas-to-write") > Some(replicas)
-        {
-            true => ("writes", format!("min-replicas-to-write {replicas}")),
-            false => (
+        let (failing, setting) = if node.numeric_param("min-replicas-to-write") > Some(replicas) {
+            ("writes", format!("min-replicas-to-write {replicas}"))
+        } else {
+            (
                 "writes, and possibly reads,",
                 format!("min-insync {}", replicas + 1),
-            ),
+            )
         };
         Some(format!(
             "{node} refuses {failing} until it has {}. Start new nodes, or accept fewer copies with `CONFIG SET {setting}` on that node.\n",
@@ -427,7 +427,7 @@ fn describe_loss(node: &Node) -> String {
             seconds(age_ms)
         ),
         Recency::Loaded { file_age_ms } => format!(
-            "the writes of the last {} s or more: it has not synced since it wrote its files",
+            "all writes since it wrote its files {} s ago, and any that it lacked then",
             seconds(file_age_ms)
         ),
         // A standalone replica and earlier releases know only when they gave up on the link.

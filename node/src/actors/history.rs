@@ -16,6 +16,7 @@ use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::exit_guard::ExitGuard;
+use super::state_files;
 
 /// A full history takes less than half of this.
 const FILE_MAX: u64 = 4 << 20;
@@ -36,8 +37,7 @@ pub(super) struct Save;
 impl HistoryActor {
     /// Reads the file. A damaged history is no reason to keep the node from serving.
     pub(super) fn load(node: Arc<Node>, exit_guard: ExitGuard) -> Self {
-        // Nodes that share a directory have different values of `cluster-config-file`.
-        let path = PathBuf::from(format!("{}.history", node.params().cluster_config_file));
+        let path = state_files::path(&node.params(), "history");
         let (file, mut text) = (path.display(), Vec::new());
         match File::open(&path).and_then(|it| it.take(FILE_MAX).read_to_end(&mut text)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {

@@ -61,6 +61,7 @@ pub mod sentinel;
 pub mod shard;
 mod site;
 mod site_link;
+mod state_files;
 mod stream;
 pub(crate) mod task;
 mod tier;

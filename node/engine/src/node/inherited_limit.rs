@@ -16,6 +16,8 @@ use super::role::RoleMessage;
 pub(super) struct InheritedLimit {
     /// 0 if `maxmemory` applies.
     bytes: AtomicU64,
+    /// The limit that this replica would inherit, or 0. It is stored too, since the node can crash right after a promotion.
+    prospective: AtomicU64,
     /// Whether the node has followed a primary since it last was one. A restarted primary has not.
     has_followed: AtomicBool,
 }
@@ -25,6 +27,12 @@ impl Node {
     #[inline]
     pub fn inherited_limit(&self) -> u64 {
         self.inherited.bytes.load(Relaxed)
+    }
+
+    /// Returns the limit that the node needs if it restarts as a primary, or 0 if that is `maxmemory`.
+    pub fn limit_after_restart(&self) -> u64 {
+        let prospective = self.inherited.prospective.load(Relaxed);
+        self.inherited_limit().max(prospective)
     }
 
     /// Returns the usage at which the node evicts keys or refuses writes, or 0 if there is no limit.
@@ -48,14 +56,10 @@ impl Node {
                 self.set_inherited_limit(0);
             }
             RoleMessage::BecomePrimary if self.inherited.has_followed.swap(false, Relaxed) => {
-                let maxmemory = self.params().maxmemory;
-                if maxmemory > 0
-                    && let Some(limit) = (self.capabilities())
-                        .limit_to_inherit(self.rehearsals.latest().primary.as_ref())
-                {
+                if let Some(limit) = self.limit_to_inherit() {
                     self.set_inherited_limit(limit);
                     warn!(
-                        maxmemory,
+                        maxmemory = self.params().maxmemory,
                         limit,
                         "The data of the former primary exceeds maxmemory; keeping a higher limit until maxmemory is set or the data fits"
                     );
@@ -65,11 +69,38 @@ impl Node {
         }
     }
 
-    /// Returns to `maxmemory` once the data fits.
+    fn limit_to_inherit(&self) -> Option<u64> {
+        if !self.outgrows_maxmemory() {
+            return None;
+        }
+        let rehearsal = self.rehearsals.latest();
+        self.capabilities()
+            .limit_to_inherit(rehearsal.primary.as_ref())
+    }
+
+    fn outgrows_maxmemory(&self) -> bool {
+        let maxmemory = self.params().maxmemory;
+        maxmemory > 0 && self.needed_memory() > maxmemory
+    }
+
+    /// Returns to `maxmemory` once the data fits, and keeps a replica's prospective limit above its usage.
     pub(crate) fn review_inherited_limit(&self) {
-        if self.inherited_limit() > 0 && self.needed_memory() <= self.params().maxmemory {
+        if self.inherited_limit() > 0 && !self.outgrows_maxmemory() {
             self.set_inherited_limit(0);
             info!("The data fits into maxmemory again");
+        }
+        let before = self.inherited.prospective.load(Relaxed);
+        let prospective =
+            if !self.inherited.has_followed.load(Relaxed) || !self.outgrows_maxmemory() {
+                0
+            } else if self.needed_memory() > before {
+                self.limit_to_inherit().unwrap_or(0)
+            } else {
+                before
+            };
+        if prospective != before {
+            self.inherited.prospective.store(prospective, Relaxed);
+            self.effects.emit(Effect::SaveInheritedLimit);
         }
     }
 }

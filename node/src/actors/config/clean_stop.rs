@@ -12,8 +12,8 @@ use almandine_catalog::params::Params;
 use almandine_cluster::id::NodeId;
 use almandine_storage::formats::disk::replace_file;
 
-use super::membership::{remove_record, sibling_of_config_file};
 use super::saved_limit::SavedLimit;
+use crate::actors::state_files;
 
 const AOF: &str = "aof";
 
@@ -74,10 +74,10 @@ impl CleanStop {
 
     /// Removes the record durably. The node must do this before it takes a write, or a crash would pass for a clean stop.
     pub(crate) fn remove(params: &Params) -> io::Result<()> {
-        remove_record(&path(params))
+        state_files::remove(&path(params))
     }
 }
 
 fn path(params: &Params) -> PathBuf {
-    sibling_of_config_file(params, "stopped")
+    state_files::path(params, "stopped")
 }

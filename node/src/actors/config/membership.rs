@@ -323,19 +323,6 @@ pub(super) fn config_file(params: &Params) -> PathBuf {
     Path::new(&params.dir).join(&params.cluster_config_file)
 }
 
-/// Returns the path of the file `CLUSTER-CONFIG-FILE.EXTENSION`.
-pub(super) fn sibling_of_config_file(params: &Params, extension: &str) -> PathBuf {
-    config_file(params).with_added_extension(extension)
-}
-
-/// Removes such a file durably, if it exists.
-pub(super) fn remove_record(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result.and_then(|()| disk::sync_parent(path)),
-    }
-}
-
 /// Returns the directory of the metadata store, next to `cluster-config-file`.
 fn meta_store_dir(params: &Params) -> PathBuf {
     config_file(params).with_extension("db")

@@ -1,8 +1,8 @@
 //! The record of the memory limit that a promoted member has in place of `maxmemory`. Without it, a restart would evict
 //! keys.
 //!
-//! The file `CLUSTER-CONFIG-FILE.limit` exists while the node has such a limit, and holds one line: `maxmemory` and the
-//! inherited limit.
+//! The file `CLUSTER-CONFIG-FILE.limit` exists while the node has such a limit or would get one with a promotion. It
+//! holds one line: `maxmemory` and that limit.
 
 use std::path::PathBuf;
 use std::{fmt, fs, io};
@@ -11,7 +11,7 @@ use almandine_catalog::params::Params;
 use almandine_engine::node::Node;
 use almandine_storage::formats::disk::replace_file;
 
-use super::membership::{remove_record, sibling_of_config_file};
+use crate::actors::state_files;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SavedLimit {
@@ -24,7 +24,7 @@ impl SavedLimit {
     pub(crate) fn of(node: &Node) -> SavedLimit {
         SavedLimit {
             maxmemory: node.params().maxmemory,
-            inherited: node.inherited_limit(),
+            inherited: node.limit_after_restart(),
         }
     }
 
@@ -43,7 +43,7 @@ impl SavedLimit {
     /// Writes the file, or removes it if there is no inherited limit.
     pub(crate) fn store(self, params: &Params) -> io::Result<()> {
         if self.inherited == 0 {
-            return remove_record(&path(params));
+            return state_files::remove(&path(params));
         }
         replace_file(&path(params), &[format!("{self}\n").as_bytes()], 0o666)
     }
@@ -63,5 +63,5 @@ impl fmt::Display for SavedLimit {
 }
 
 fn path(params: &Params) -> PathBuf {
-    sibling_of_config_file(params, "limit")
+    state_files::path(params, "limit")
 }

@@ -16,6 +16,7 @@ impl NodeActor {
         let at_stop = self.clean_stop.as_ref().map(|it| it.limit);
         if let Some(limit) = SavedLimit::read(&self.node.params()).or(at_stop) {
             limit.restore(&self.node);
+            // The record of the stop is about to be removed. This also removes a limit that a new `maxmemory` has voided.
             self.save_inherited_limit();
         }
     }

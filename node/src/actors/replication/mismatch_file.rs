@@ -3,7 +3,7 @@
 //! mismatch.
 
 use std::fmt::Display;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -22,7 +22,7 @@ use tracing::{error, warn};
 use super::disk::run_blocking;
 use crate::actors::persistence::PersistenceActor;
 use crate::actors::persistence::messages::HasOutdatedFiles;
-use crate::actors::task;
+use crate::actors::{state_files, task};
 
 /// Longer contents are ignored.
 const BYTES_MAX: u64 = 1024;
@@ -94,7 +94,7 @@ struct StateFile<T> {
 
 impl<T: Display + PartialEq> StateFile<T> {
     fn open(node: &Node, extension: &str, parse: fn(&str) -> T) -> Self {
-        let path = PathBuf::from(format!("{}.{extension}", node.params().cluster_config_file));
+        let path = state_files::path(&node.params(), extension);
         let mut text = String::new();
         let read =
             File::open(&path).and_then(|file| file.take(BYTES_MAX).read_to_string(&mut text));
@@ -126,14 +126,11 @@ impl<T: Display + PartialEq> StateFile<T> {
 }
 
 fn write(path: &Path, text: Option<&str>) -> io::Result<()> {
-    match text {
-        Some(text) => {
-            let mut file = File::create(path)?;
-            writeln!(file, "{text}")?;
-            almandine_platform::fs::sync_all(&file)?;
-        }
-        None if path.exists() => fs::remove_file(path)?,
-        None => {}
-    }
+    let Some(text) = text else {
+        return state_files::remove(path);
+    };
+    let mut file = File::create(path)?;
+    writeln!(file, "{text}")?;
+    almandine_platform::fs::sync_all(&file)?;
     sync_parent(path)
 }

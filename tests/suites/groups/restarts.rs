@@ -1,5 +1,6 @@
 //! Stops, returns and promotions keep the data. `almandine-simulator contract` checks the bounds of these promises.
 
+use std::fs;
 use std::process::Command;
 
 use almandine_tests::cluster::{Cluster, ClusterMode, Plan, Port};
@@ -82,6 +83,72 @@ fn a_durable_shard_without_an_aof_does_not_wait_for_a_replica_outside_the_in_syn
     wait_for_reply(&group, 0, "SET third 3", &Value::ok());
 }
 
+/// Starts a durable group without an AOF. Every node has a snapshot that lacks the last write.
+fn with_outdated_snapshots() -> (Cluster, usize) {
+    let (group, primary) = group(3, &[SNAPSHOTS, ["--ack-mode", "durable"]].concat());
+    wait_for_reply(&group, primary, "SET k older", &Value::ok());
+    for node in 0..3 {
+        group.call_ok(node, "SAVE");
+    }
+    group.call_ok(primary, "SET k newer");
+    (group, primary)
+}
+
+#[track_caller]
+fn assert_serves_after_a_power_loss(group: &mut Cluster, newest: usize) {
+    for node in group.running() {
+        group.kill(node);
+    }
+    for node in 0..3 {
+        group.restart(node).expect("the server starts");
+    }
+    wait_for_reply(group, newest, "SET other 2", &Value::ok());
+    for node in 0..3 {
+        wait_for_reply(group, node, "GET k", &Value::bulk("newer"));
+    }
+}
+
+#[test]
+fn after_a_power_loss_the_final_snapshot_of_a_former_primary_beats_older_ones() {
+    let (mut group, former) = with_outdated_snapshots();
+    stop(&mut group, former);
+    group.wait("a write without the former primary", |it| {
+        sole_primary(it).is_some_and(|new| it.try_call(new, "SET other 1") == Ok(Value::ok()))
+    });
+    assert_serves_after_a_power_loss(&mut group, former);
+}
+
+#[test]
+fn after_a_power_loss_the_newest_snapshot_serves_even_from_outside_the_in_sync_set() {
+    let (mut group, primary) = with_outdated_snapshots();
+    let replica = (primary + 1) % 3;
+    wait_for_reply(&group, replica, "GET k", &Value::bulk("newer"));
+    group.call_ok(replica, "SAVE");
+    group.kill(replica);
+    wait_for_reply(&group, primary, "SET other 1", &Value::ok());
+    assert_serves_after_a_power_loss(&mut group, replica);
+}
+
+#[test]
+fn history_says_that_a_promotion_has_given_up_on_a_stopped_primary() {
+    let soon = ["--cluster-return-timeout", "1500"];
+    let mut group = with_witness(&[SNAPSHOTS, soon].concat(), &[]);
+    wait_for_link(&group, 1, 0);
+    stop(&mut group, 1);
+    wait_for_reply(&group, 0, "SET second 2", &Value::ok());
+    stop(&mut group, 0);
+    group.allow_warning("The shard waits");
+    group.restart(1).expect("the server starts");
+    wait_for_reply(&group, 1, "SET third 3", &Value::ok());
+    group.wait("the reason", |it| {
+        tool(it, 1, &["history"]).contains("did not return within cluster-return-timeout")
+    });
+    let took_ms: u64 = field(&group, 1, "last_failover_duration_ms")
+        .parse()
+        .expect("a number");
+    assert!(took_ms >= 1000, "{took_ms}");
+}
+
 /// Stores sessions on the primary, and makes `small` unfit for them.
 fn outgrow(group: &mut Cluster, primary: usize, small: usize) {
     group.allow_warning("exceeds maxmemory");
@@ -139,11 +206,16 @@ fn a_promoted_replica_evicts_nothing_until_its_limit_is_set() {
 fn a_promoted_replica_keeps_its_inherited_limit_after_a_crash() {
     let mut group = with_witness(&[&ROOMY[..], &AOF].concat(), &[]);
     outgrow(&mut group, 0, 1);
+    // The record precedes the promotion, so that no crash can come between them.
+    let file = group.dir(1).path("nodes.conf.limit");
+    group.wait("the record of the replica", |_| file.exists());
+    assert_eq!(field(&group, 1, "maxmemory_inherited"), "0");
     group.kill(0);
     assert_has_all_sessions(&group, 1);
     let limit = field(&group, 1, "maxmemory_inherited");
-    let file = group.dir(1).path("nodes.conf.limit");
-    group.wait("the limit to be stored", |_| file.exists());
+    group.wait("the limit to be stored", |_| {
+        fs::read_to_string(&file).is_ok_and(|it| it.ends_with(&format!(" {limit}\n")))
+    });
     group.allow_warning("is left without a primary");
     group.add_args(1, &["--maxmemory", "6mb"]);
     for _ in 0..2 {
@@ -182,8 +254,11 @@ fn the_side_that_has_removed_a_forced_node_yields_to_it_and_quarantines_its_writ
     let plan = Plan::new().mode(ClusterMode::Group).proxies().args(&AOF);
     let mut group = plan.start(4);
     (1..4).for_each(|node| group.meet(node, 0));
-    group.wait("all members", |it| {
-        (0..4).all(|node| it.members(node).len() == 4) && sole_primary(it).is_some()
+    // Until the third voter is committed, cutting off one node can end the quorum.
+    group.wait("all members, and a voter to spare", |it| {
+        let is_ready =
+            |node| it.members(node).len() == 4 && it.group_field(node, "group_spare_voters") == "1";
+        (0..4).all(is_ready) && sole_primary(it).is_some()
     });
     let old = sole_primary(&group).expect("a primary");
     let forced = (old + 1) % 4;

@@ -32,7 +32,6 @@ fn members_with_a_secret_replicate_while_each_restart_changes_a_password() {
             "yes",
         ],
     );
-    group.allow_warning("truncat");
     for node in 0..3 {
         group.kill(node);
         group
@@ -162,7 +161,6 @@ fn a_pool_beyond_maxclients_locks_out_neither_replicas_nor_the_operator() {
             "20",
         ],
     );
-    group.allow_warning("truncat");
     let (primary, replicas) = (with_role(&group, "master")[0], with_role(&group, "slave"));
     let (address, mut writer) = (group.address(primary), group.client(primary));
     assert_eq!(text(writer.line("PING")), "PONG");
@@ -419,7 +417,6 @@ fn a_replica_compares_itself_again_when_its_parameters_change() {
 #[test]
 fn a_node_is_not_healthy_until_it_has_rebuilt_its_indexes() {
     let mut group = start_group(3, &["--appendonly", "yes"]);
-    group.allow_warning("truncat");
     let (primary, replica) = (
         with_role(&group, "master")[0],
         with_role(&group, "slave")[0],

@@ -24,7 +24,6 @@ fn primary(group: &Cluster) -> usize {
 #[test]
 fn tells_a_crash_from_a_pause_and_survives_a_restart_of_all_nodes() {
     let mut group = start_group(3, &["--appendonly", "yes"]);
-    group.allow_warning("truncat");
     let crashed = primary(&group);
     group.kill(crashed);
     let from = format!("Failover from {}", group.host_port(crashed));
@@ -70,7 +69,6 @@ fn tells_a_crash_from_a_pause_and_survives_a_restart_of_all_nodes() {
 #[test]
 fn names_the_file_of_quarantined_writes() {
     let mut group = start_group(3, &["--appendonly", "yes"]);
-    group.allow_warning("truncat");
     let (old, replicas) = (primary(&group), with_role(&group, "slave"));
     // Without a cluster secret, the password keeps the replicas from receiving the write.
     group.call_ok(old, "CONFIG SET requirepass p");

@@ -53,6 +53,8 @@ struct Node {
     proxies: Option<NodeProxies>,
     process: Option<ServerProcess>,
     is_frozen: bool,
+    /// SIGKILL can end a write between two pages, so the log of such a node may warn of a torn AOF.
+    was_killed: bool,
 }
 
 impl Cluster {
@@ -116,6 +118,7 @@ impl Cluster {
             endpoint_port,
             proxies,
             is_frozen: false,
+            was_killed: false,
         })
     }
 
@@ -184,8 +187,7 @@ impl Cluster {
     pub fn kill(&mut self, number: usize) {
         // Dropping the handle kills the process; the directory remains.
         if self.nodes[number].process.take().is_some() {
-            // The signal can end a write between two pages.
-            self.allow_warning("The AOF ends with an incomplete command");
+            self.nodes[number].was_killed = true;
         }
         self.nodes[number].is_frozen = false;
     }
@@ -496,8 +498,11 @@ impl Cluster {
     fn unexpected_warnings(&self) -> Vec<String> {
         let of_node = |(number, node): (usize, &Node)| {
             let contents = std::fs::read(node.dir.path("log")).unwrap_or_default();
-            let found =
-                unexpected_warnings(&String::from_utf8_lossy(&contents), &self.allowed_warnings);
+            let mut allowed = self.allowed_warnings.clone();
+            if node.was_killed {
+                allowed.push("The AOF ends with an incomplete command".to_owned());
+            }
+            let found = unexpected_warnings(&String::from_utf8_lossy(&contents), &allowed);
             let named = move |line: String| format!("node {number}: {line}");
             found.into_iter().map(named).collect::<Vec<_>>()
         };

@@ -81,6 +81,15 @@ pub enum Contents {
     Differing,
 }
 
+/// What a node with [`Contents::Partial`] knows about the snapshot that it has loaded.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LoadedSnapshot {
+    /// The node had synced with the current primary, so it lacks only its latest writes.
+    pub has_lost_tail: bool,
+    /// The snapshot has writes from after the last promotion that the node has seen.
+    pub follows_promotion: bool,
+}
+
 /// The node's replication activity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Activity {
@@ -211,15 +220,27 @@ impl Dataset {
         (state, changed)
     }
 
-    /// Returns whether the node has restarted without its latest writes, having synced with the current primary before.
-    pub fn has_lost_tail(&self, myself: NodeId, topology: &Topology, contents: Contents) -> bool {
+    /// Describes the snapshot of a node that has restarted without its latest writes. Other nodes get the default.
+    pub fn loaded_snapshot(
+        &self,
+        myself: NodeId,
+        topology: &Topology,
+        observed: Observation<'_>,
+    ) -> LoadedSnapshot {
         let lineage = self.provenance.in_shard_of(myself, topology);
-        let shard = lineage.and_then(|it| topology.shards().get(&it.shard));
-        let was_synced = lineage.zip(shard).is_some_and(|(lineage, shard)| {
+        let Some(lineage) = lineage.filter(|_| observed.contents == Contents::Partial) else {
+            return LoadedSnapshot::default();
+        };
+        let was_synced = topology.shards().get(&lineage.shard).is_some_and(|shard| {
             lineage.epoch == shard.epoch
                 || (lineage.primary, lineage.revision) == (shard.primary, shard.revision)
         });
-        was_synced && contents == Contents::Partial
+        // The lineage names the replication ID that the promotion has ended.
+        let mut spans = observed.history.id_spans(observed.offset);
+        LoadedSnapshot {
+            has_lost_tail: was_synced,
+            follows_promotion: spans.any(|(id, end)| id == lineage.replid && end < observed.offset),
+        }
     }
 
     /// Returns the node's position in this shard, and whether its data is known to belong there.

@@ -8,6 +8,8 @@ use crate::failover::Cause;
 use crate::topology::{SiteCause, SiteRole};
 
 const REMOVAL_MS: u64 = 60_000;
+/// The reason of a failover that ends the wait for a primary.
+pub(crate) const OVERDUE_PRIMARY: &str = "the primary did not return within cluster-return-timeout; writes that only it has are missing, and it quarantines them when it returns";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incident {
@@ -98,6 +100,9 @@ impl fmt::Display for Event {
                     Cause::Automatic => "the last contact",
                     _ => "the request",
                 };
+                // The successor has usually restarted during such a wait, and counts only from then.
+                let is_overdue = reason.as_deref() == Some(OVERDUE_PRIMARY);
+                let bound = if is_overdue { "at least " } else { "" };
                 let cause = match (cause, reason) {
                     (Cause::Forced, _) => "forced by an operator",
                     (Cause::Takeover, _) => "takeover by an operator",
@@ -108,7 +113,7 @@ impl fmt::Display for Event {
                 };
                 write!(
                     f,
-                    "Failover from {from} to {to}, {took_ms} ms after {start}: {cause}"
+                    "Failover from {from} to {to}, {bound}{took_ms} ms after {start}: {cause}"
                 )
             }
             Event::Quarantine {

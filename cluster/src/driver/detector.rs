@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::dataset::{Dataset, Observation, Provenance};
+use crate::dataset::{Dataset, LoadedSnapshot, Observation, Provenance};
 use crate::failover::{
     DataState, Effect, Event, Failover, LogView, Message, Now, Position, SeqNo, Settings,
 };
@@ -84,7 +84,7 @@ struct Member {
     failover: Failover,
     dataset: Dataset,
     data: Option<DataState>,
-    has_lost_tail: bool,
+    snapshot: LoadedSnapshot,
 }
 
 impl DetectorDriver {
@@ -127,7 +127,7 @@ impl DetectorDriver {
                         ),
                         dataset: Dataset::new(view.provenance),
                         data: None,
-                        has_lost_tail: false,
+                        snapshot: LoadedSnapshot::default(),
                         view,
                     }));
                 }
@@ -194,16 +194,15 @@ impl Member {
 
     fn refresh(&mut self, now: Now, source: &dyn DataSource, effects: &mut Vec<Effect>) {
         let NodeView { myself, log, .. } = &self.view;
-        let (before, had_lost_tail) = (self.data.take(), self.has_lost_tail);
+        let (before, snapshot_before) = (self.data.take(), self.snapshot);
         source.observe(&self.view, &mut |observation| {
-            let (dataset, contents) = (&self.dataset, observation.contents);
-            self.has_lost_tail = dataset.has_lost_tail(*myself, &log.topology, contents);
+            self.snapshot = (self.dataset).loaded_snapshot(*myself, &log.topology, observation);
             let (data, lineage) = self.dataset.observe(*myself, &log.topology, observation);
             effects.extend(lineage.map(Effect::Synced));
             self.data = Some(data);
         });
-        if self.has_lost_tail != had_lost_tail {
-            let event = Event::LostTail(self.has_lost_tail);
+        if self.snapshot != snapshot_before {
+            let event = Event::SnapshotChanged(self.snapshot);
             effects.extend(self.failover.handle(now, event));
         }
         if self.data != before {

@@ -21,6 +21,7 @@ use super::{
     DataState, Failover, LocalView, Message, Position, RETRY_MS, SeqNo, Stage, VOTER_LEASE_MS,
 };
 use crate::id::{NodeId, ShardId};
+use crate::incident::OVERDUE_PRIMARY;
 use crate::planted::Bug;
 use crate::switches::{Rule, test_disables};
 use crate::topology::{AckMode, Shard};
@@ -229,11 +230,15 @@ impl Failover {
         }
     }
 
-    fn failover_reason(&self, shard: &Shard, now: u64) -> &'static str {
+    fn failover_reason(&self, id: ShardId, shard: &Shard, now: u64) -> &'static str {
         let primary = shard.primary;
-        let is_absent = self.fresh_report(primary, now).is_none();
-        if shard.ack_mode == AckMode::Async && is_absent && self.is_overdue(primary, now) {
-            "the primary did not return within cluster-return-timeout; writes that only it has are missing, and it quarantines them when it returns"
+        let is_awaited = shard.ack_mode == AckMode::Async
+            && self.fresh_report(primary, now).is_none()
+            && !self.local.is_diskless(primary)
+            && (self.candidate(id, primary, now))
+                .is_some_and(|it| self.standing_of(it, now).gap.is_some());
+        if is_awaited && self.is_overdue(primary, now) {
+            OVERDUE_PRIMARY
         } else if self.detector.has_exited(primary) {
             "the primary's process has exited"
         } else if self.detector.verdict(primary) == Verdict::Failed {
@@ -351,7 +356,7 @@ impl Failover {
             return;
         }
         let (started_at, fence) = (failover.started_at, failover.fence);
-        let reason = self.failover_reason(shard_state, now);
+        let reason = self.failover_reason(shard, shard_state, now);
         if let Some(failover) = self.decisions.failovers.get_mut(&shard)
             && !std::mem::replace(&mut failover.is_logged, true)
         {

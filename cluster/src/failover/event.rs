@@ -7,6 +7,7 @@ use super::{
     ReplicationProgress, SeqNo, Settings, ShutdownOutcome, Step,
 };
 use crate::dataset::Lineage;
+use crate::dataset::LoadedSnapshot;
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::topology::Change;
@@ -54,8 +55,8 @@ pub enum Event {
     DataChanged(DataState),
     /// The node has dropped its keys to load a file. It counts as loading until the next [`Event::DataChanged`].
     Reloading,
-    /// See [`Dataset::has_lost_tail`](crate::dataset::Dataset::has_lost_tail). Sent on every change.
-    LostTail(bool),
+    /// What is known about the snapshot from which the node has restarted.
+    SnapshotChanged(LoadedSnapshot),
     /// A primary's replication progress. Sampled on every tick, after all earlier effects have been applied.
     ReplicationProgress(ReplicationProgress),
     /// The node's health indicators, sampled on every tick.

@@ -261,7 +261,7 @@ impl Failover {
             Event::DataChanged(data) => self.on_data_changed(Some(data), now),
             Event::Reloading => self.on_data_changed(None, now),
             Event::Version { node, version } => self.standings.record_version(node, version),
-            Event::LostTail(has_lost_tail) => self.standings.set_lost_tail(has_lost_tail),
+            Event::SnapshotChanged(snapshot) => self.standings.set_snapshot(snapshot),
             Event::ReplicationProgress(progress) => self.on_progress(&progress, now.ms),
             Event::Observed(sample) => self.observe(sample, now.ms),
             Event::Configure(settings) => {

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{Failover, LocalView};
+use crate::dataset::LoadedSnapshot;
 use crate::id::NodeId;
 use crate::planted::Bug;
 use crate::topology::{CopiesUpdate, Role};
@@ -67,7 +68,7 @@ pub(super) struct Standings {
     earlier_releases: BTreeSet<NodeId>,
     /// Whether this process has replicated from a primary, or served as one.
     has_been_active: bool,
-    has_lost_tail: bool,
+    snapshot: LoadedSnapshot,
     next_proposal_at: u64,
 }
 
@@ -99,8 +100,12 @@ impl Standings {
         self.has_been_active = true;
     }
 
-    pub(super) fn set_lost_tail(&mut self, has_lost_tail: bool) {
-        self.has_lost_tail = has_lost_tail;
+    pub(super) fn set_snapshot(&mut self, snapshot: LoadedSnapshot) {
+        self.snapshot = snapshot;
+    }
+
+    pub(super) fn snapshot(&self) -> LoadedSnapshot {
+        self.snapshot
     }
 
     pub(super) fn stop_of(&self, primary: NodeId) -> Option<Stop> {
@@ -161,7 +166,7 @@ impl Failover {
         }
         let has_restarted = self.local.seq().incarnation > 1 && !standings.has_been_active;
         if !data.is_complete {
-            return (has_restarted && standings.has_lost_tail).then_some(Gap::LostTail);
+            return (has_restarted && standings.snapshot.has_lost_tail).then_some(Gap::LostTail);
         }
         if self.has_stopped_ahead(primary, data.position.offset, self.health.is_harmful) {
             return Some(Gap::PrimaryStopped);

@@ -211,10 +211,15 @@ impl Failover {
         if complete.clone().any(needs_operator) {
             return Choice::Wait;
         }
-        // What remains are final snapshots. A successor reports a later epoch, although its own snapshot may be older.
-        let further =
-            complete.filter(|(_, it)| it.is_promotable() && it.position.offset > best.offset);
-        match further.max_by_key(rank).or(newest) {
+        // What remains are final snapshots. That of a former primary can be newer than its successor's, but it can also
+        // end with writes that were never acknowledged, which must not displace any that the successor has saved.
+        let follows_promotion = self.standings.snapshot().follows_promotion;
+        let further = complete.filter(|(_, data)| {
+            let has_diverged = follows_promotion && data.position.epoch < own.epoch;
+            data.is_promotable() && data.position.offset > own.offset && !has_diverged
+        });
+        // Only its own node knows that of a snapshot, so the newest one is promoted first, and then compares itself.
+        match newest.or(further.max_by_key(rank)) {
             None => Choice::Serve,
             Some(&(node, data)) if shard.may_promote(node) => Choice::YieldTo(node, data),
             Some(&(node, _)) => Choice::Admit(node),

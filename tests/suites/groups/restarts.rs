@@ -96,6 +96,7 @@ fn with_outdated_snapshots() -> (Cluster, usize) {
 
 #[track_caller]
 fn assert_serves_after_a_power_loss(group: &mut Cluster, newest: usize) {
+    group.allow_warning("The shard waits");
     for node in group.running() {
         group.kill(node);
     }
@@ -130,6 +131,40 @@ fn after_a_power_loss_the_newest_snapshot_serves_even_from_outside_the_in_sync_s
 }
 
 #[test]
+fn after_a_power_loss_unacknowledged_writes_do_not_displace_a_successors_snapshot() {
+    let durable = ["--ack-mode", "durable", "--isr-timeout", "60000"];
+    let plan = Plan::new().mode(ClusterMode::Group).proxies();
+    let plan = plan.args(&SNAPSHOTS).args(&durable);
+    let mut group = plan.args(&["--shutdown-timeout", "1"]).start(3);
+    (1..3).for_each(|node| group.meet(node, 0));
+    let former = wait_until_healthy(&group);
+    group.wait("the in-sync set", |it| {
+        it.group_field(former, "insync_replicas") == "2"
+    });
+    for warning in ["No quorum", "Quarantined"] {
+        group.allow_warning(warning);
+    }
+    for replica in [(former + 1) % 3, (former + 2) % 3] {
+        group.block_between([former, replica], Port::Client, LinkFault::Silent);
+    }
+    let mut client = group.client(former);
+    let long = "x".repeat(10_000);
+    client.send(&["SET", "k", &long]).expect("a connection");
+    group.wait("the write", |it| !field(it, former, "db0").is_empty());
+    group.isolate(former, LinkFault::Closed);
+    stop(&mut group, former);
+    group.heal();
+    let mut successor = None;
+    group.wait("a write without the former primary", |it| {
+        successor = sole_primary(it);
+        successor.is_some_and(|new| it.try_call(new, "SET k newer") == Ok(Value::ok()))
+    });
+    let successor = successor.expect("a primary");
+    group.call_ok(successor, "SAVE");
+    assert_serves_after_a_power_loss(&mut group, successor);
+}
+
+#[test]
 fn history_says_that_a_promotion_has_given_up_on_a_stopped_primary() {
     let soon = ["--cluster-return-timeout", "1500"];
     let mut group = with_witness(&[SNAPSHOTS, soon].concat(), &[]);
@@ -138,7 +173,11 @@ fn history_says_that_a_promotion_has_given_up_on_a_stopped_primary() {
     wait_for_reply(&group, 0, "SET second 2", &Value::ok());
     stop(&mut group, 0);
     group.allow_warning("The shard waits");
-    group.restart(1).expect("the server starts");
+    // The wait of either Raft leader then begins after the start of the replica.
+    stop(&mut group, 2);
+    for node in [1, 2] {
+        group.restart(node).expect("the server starts");
+    }
     wait_for_reply(&group, 1, "SET third 3", &Value::ok());
     group.wait("the reason", |it| {
         tool(it, 1, &["history"]).contains("did not return within cluster-return-timeout")

@@ -174,7 +174,7 @@ impl Recovery<'_> {
                 "Point the clients to the new primary. Set replicaof on the old one before you start it."
             }
             (Purpose::Failover, _) => {
-                "Start the missing nodes when you can. They rejoin as replicas, and quarantine the writes that only they have. If one is gone for good, run `almandine remove ADDRESS`."
+                "Start the missing nodes when you can. They rejoin as replicas, and quarantine the writes that only their files have. If one is gone for good, run `almandine remove ADDRESS`."
             }
         });
         if deployment.standby().is_some() {

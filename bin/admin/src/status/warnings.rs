@@ -72,7 +72,7 @@ const NODE_RULES: &[NodeRule] = &[
     },
     NodeRule {
         message: "the data exceeds maxmemory, so a higher limit has applied since the promotion",
-        remedy: "Raise maxmemory, delete keys, or fail back. Setting maxmemory, or a crash, applies it and can evict keys.",
+        remedy: "Raise maxmemory, delete keys, or fail back. Setting maxmemory applies it, and can evict keys.",
         applies: |node| node.number("maxmemory_inherited") > Some(0),
     },
     NodeRule {

@@ -12,12 +12,17 @@ use super::Node;
 use super::effects::Effect;
 use super::role::RoleMessage;
 
+/// Interval between reviews of the prospective limit. Each visits all clients, and may write a file.
+const PROSPECT_MS: u64 = 1000;
+
 #[derive(Debug, Default)]
 pub(super) struct InheritedLimit {
     /// 0 if `maxmemory` applies.
     bytes: AtomicU64,
     /// The limit that this replica would inherit, or 0. It is stored too, since the node can crash right after a promotion.
     prospective: AtomicU64,
+    /// By [`Node::uptime_ms`].
+    next_prospect_at: AtomicU64,
     /// Whether the node has followed a primary since it last was one. A restarted primary has not.
     has_followed: AtomicBool,
 }
@@ -44,6 +49,15 @@ impl Node {
     /// Sets the inherited limit; 0 returns to `maxmemory`.
     pub fn set_inherited_limit(&self, bytes: u64) {
         if self.inherited.bytes.swap(bytes, Relaxed) != bytes {
+            self.effects.emit(Effect::SaveInheritedLimit);
+        }
+    }
+
+    /// Call this when an operator has set `maxmemory`. The stored limit holds only for the former value.
+    pub(super) fn return_to_maxmemory(&self) {
+        if self.limit_after_restart() > 0 {
+            self.inherited.prospective.store(0, Relaxed);
+            self.inherited.bytes.store(0, Relaxed);
             self.effects.emit(Effect::SaveInheritedLimit);
         }
     }
@@ -89,6 +103,14 @@ impl Node {
             self.set_inherited_limit(0);
             info!("The data fits into maxmemory again");
         }
+        let now = self.uptime_ms();
+        if now >= self.inherited.next_prospect_at.load(Relaxed) {
+            (self.inherited.next_prospect_at).store(now + PROSPECT_MS, Relaxed);
+            self.review_prospective_limit();
+        }
+    }
+
+    fn review_prospective_limit(&self) {
         let before = self.inherited.prospective.load(Relaxed);
         let prospective =
             if !self.inherited.has_followed.load(Relaxed) || !self.outgrows_maxmemory() {

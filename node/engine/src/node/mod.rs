@@ -495,7 +495,7 @@ impl Node {
             });
         }
         if has_changed("maxmemory") {
-            self.set_inherited_limit(0);
+            self.return_to_maxmemory();
         }
         self.publish(params);
         self.effects

@@ -88,7 +88,7 @@ fn with_outdated_snapshots() -> (Cluster, usize) {
     let (group, primary) = group(3, &[SNAPSHOTS, ["--ack-mode", "durable"]].concat());
     wait_for_reply(&group, primary, "SET k older", &Value::ok());
     for node in 0..3 {
-        group.call_ok(node, "SAVE");
+        wait_for_reply(&group, node, "SAVE", &Value::ok());
     }
     group.call_ok(primary, "SET k newer");
     (group, primary)
@@ -124,7 +124,7 @@ fn after_a_power_loss_the_newest_snapshot_serves_even_from_outside_the_in_sync_s
     let (mut group, primary) = with_outdated_snapshots();
     let replica = (primary + 1) % 3;
     wait_for_reply(&group, replica, "GET k", &Value::bulk("newer"));
-    group.call_ok(replica, "SAVE");
+    wait_for_reply(&group, replica, "SAVE", &Value::ok());
     group.kill(replica);
     wait_for_reply(&group, primary, "SET other 1", &Value::ok());
     assert_serves_after_a_power_loss(&mut group, replica);
@@ -160,7 +160,7 @@ fn after_a_power_loss_unacknowledged_writes_do_not_displace_a_successors_snapsho
         successor.is_some_and(|new| it.try_call(new, "SET k newer") == Ok(Value::ok()))
     });
     let successor = successor.expect("a primary");
-    group.call_ok(successor, "SAVE");
+    wait_for_reply(&group, successor, "SAVE", &Value::ok());
     assert_serves_after_a_power_loss(&mut group, successor);
 }
 

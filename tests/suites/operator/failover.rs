@@ -73,7 +73,7 @@ fn a_restarted_replica_gives_the_age_of_its_files_and_not_its_uptime() {
     }
     pair.restart(replica).expect("the node starts");
     let plan = run(pair.port(replica), "failover --dry-run").success();
-    assert!(plan.contains("the last 36"), "{plan}");
+    assert!(plan.contains("since it wrote its files 36"), "{plan}");
 }
 
 #[test]

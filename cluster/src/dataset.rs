@@ -232,8 +232,8 @@ impl Dataset {
             return LoadedSnapshot::default();
         };
         let was_synced = topology.shards().get(&lineage.shard).is_some_and(|shard| {
-            lineage.epoch == shard.epoch
-                || (lineage.primary, lineage.revision) == (shard.primary, shard.revision)
+            lineage.primary == shard.primary
+                && (lineage.epoch == shard.epoch || lineage.revision == shard.revision)
         });
         // The lineage names the replication ID that the promotion has ended.
         let mut spans = observed.history.id_spans(observed.offset);
@@ -263,6 +263,12 @@ impl Dataset {
                 match (lineage.id_in(observed.history).is_some(), is_same_primary) {
                     (false, _) => (at(0), false),
                     (true, true) => (at(shard.epoch), true),
+                    // Two takeovers can each begin the same epoch. The loser has not synced with the winner.
+                    (true, false)
+                        if lineage.primary != shard.primary && lineage.epoch == shard.epoch =>
+                    {
+                        (at(lineage.epoch.saturating_sub(1)), true)
+                    }
                     (true, false) => (at(lineage.epoch), true),
                 }
             }
@@ -387,6 +393,23 @@ mod tests {
             let state = report(&mut dataset, &topology, Activity::Idle, 1);
             assert!(state.position.epoch < topology.shards()[&shard(0)].epoch);
         }
+    }
+
+    #[test]
+    fn a_sync_does_not_count_for_another_takeover_with_the_same_epoch() {
+        let [lost, won] = [node(1), node(2)].map(|candidate| {
+            let mut topology = topology();
+            let epoch = topology.shards()[&shard(0)].epoch;
+            let takeover = Change::forced(shard(0), epoch, candidate, true);
+            topology.apply(&takeover).expect("the takeover is valid");
+            topology
+        });
+        let mut dataset = Dataset::new(Provenance::Unsynced);
+        let epoch = report(&mut dataset, &lost, Activity::Serving, 1)
+            .position
+            .epoch;
+        assert_eq!(epoch, won.shards()[&shard(0)].epoch);
+        assert!(report(&mut dataset, &won, Activity::Idle, 1).position.epoch < epoch);
     }
 
     #[test]

@@ -28,7 +28,14 @@ fn layouts_that_once_failed_survive_every_loss_that_status_has_not_called_fatal(
 #[test]
 fn schedules_that_once_failed_pass() {
     // Twice each: a forgotten node took all slots, and a restored cluster lacked a replica after an early failover.
-    for seed in [1_798_724_591, 1_798_735_562, 1_798_734_066, 1_798_734_180] {
+    // Last: after two takeovers with the same epoch, the loser passed for a synced replica.
+    for seed in [
+        1_798_724_591,
+        1_798_735_562,
+        1_798_734_066,
+        1_798_734_180,
+        479_060_143,
+    ] {
         run_seed(seed).unwrap_or_else(|reason| panic!("seed {seed}: {reason}"));
     }
 }

@@ -102,10 +102,10 @@ impl Machine {
             self.local.emit(Effect::Halt {
                 reason: reason.to_owned(),
             });
-        } else if progress.has_new_members || progress.has_new_settings {
+        } else if progress.has_new_members || progress.has_new_settings || progress.has_new_pair {
             // Persist the commit index first. A removed node leaves permanently, so with two voters the remaining one
             // could not commit the removal again after a crash. Cluster-wide settings need it too, to be in effect
-            // right after a restart.
+            // right after a restart. So does a pair, whose restarted primary accepts FORCE only if it knows of its replica.
             let then = AfterWrite::PublishMembership(Box::new(progress));
             self.store.persist_commit(then, &mut self.local);
         } else {

@@ -91,6 +91,8 @@ pub(crate) struct Progress {
     pub(crate) has_new_members: bool,
     /// Whether the cluster-wide settings or the databases have changed.
     pub(crate) has_new_settings: bool,
+    /// Whether the only two members have become a primary and its replica.
+    pub(crate) has_new_pair: bool,
     /// Whether a committed entry is unreadable by this release, so that this node cannot continue.
     pub(crate) has_unreadable_entry: bool,
 }
@@ -453,7 +455,9 @@ impl RaftNode {
                 let state = self.node.mut_store().state_mut();
                 let revision = state.topology.settings().revision;
                 let databases = state.topology.databases().clone();
+                let was_pair = state.topology.is_pair();
                 let result = state.apply_request(&request);
+                progress.has_new_pair |= !was_pair && state.topology.is_pair();
                 progress.has_new_settings |= state.topology.settings().revision != revision
                     || *state.topology.databases() != databases;
                 progress.results.extend(result);

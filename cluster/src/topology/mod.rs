@@ -203,6 +203,12 @@ impl Topology {
             .filter(move |&(node, member)| member.kind == Kind::Data && primary != Some(node))
     }
 
+    /// Returns whether the only members are a primary and its replica.
+    pub fn is_pair(&self) -> bool {
+        let has_replica = |&shard: &ShardId| self.replicas(shard).next().is_some();
+        self.members().len() == 2 && self.shards.keys().any(has_replica)
+    }
+
     /// The other members that have the bus address of `node`.
     pub(crate) fn sharing_address(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
         let bus = |member: &Member| Some((member.address.ip?, member.address.bus_port));

@@ -17,6 +17,8 @@ const ONCE_FAILED: &[&str] = &[
     "schedules --tier --seed 1736300511",
     // A node that stood for an earlier release read the record of a clean stop.
     "crash-points --seed 1075066535 --only rolling-group/snapshots/durable --every 47",
+    // The restarted primary of a new pair had forgotten its replica, and refused FORCE.
+    "crash-points --seed 3881428311 --only pair-loss/cluster/async/consistent/forth --points Switchover",
 ];
 
 simulations! {

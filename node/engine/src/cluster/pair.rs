@@ -17,7 +17,9 @@ impl ClusterView {
         let is_outside = self
             .own_shard()
             .is_some_and(|it| !it.may_promote(self.myself));
-        is_outside && self.primary().is_some() && self.partner().is_some()
+        // A returning node can be linked a moment before this view lists it as a voter.
+        let is_pair = self.partner().is_some() || self.topology.is_pair();
+        is_outside && self.primary().is_some() && is_pair
     }
 }
 

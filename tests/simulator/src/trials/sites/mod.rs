@@ -112,6 +112,12 @@ impl Sites {
         self.converge().map(drop)
     }
 
+    /// Pairs the sites, and fsyncs both. A source that lost writes from before the pairing would be [refused](refusals).
+    fn follow_durably(&mut self) -> Done {
+        self.follow()?;
+        (self.sites.iter_mut()).try_for_each(|site| site.save(Persistence::Aof))
+    }
+
     /// Like [`Sites::follow`] after a fault in the first sync. It resolves an [expected refusal](refusals) as the manual says.
     fn resume_follow(&mut self) -> Done {
         self.request_follow()?;

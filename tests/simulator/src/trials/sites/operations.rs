@@ -11,7 +11,7 @@ use crate::os::forks::Children;
 use crate::os::{self, HostId};
 use crate::trials::host::Host;
 use crate::trials::schedule::choose;
-use crate::trials::trial::{Done, Persistence, Trial};
+use crate::trials::trial::{Done, Trial};
 use crate::trials::tripwire::{self, Fault, Outage, Trigger};
 use crate::trials::{Options, Selection, report, reshapes, simulate};
 
@@ -211,8 +211,7 @@ const OPERATIONS: &[Operation] = &[
 ];
 
 fn pair(sites: &mut Sites) -> Done {
-    sites.follow()?;
-    sites.sites[1].save(Persistence::Aof)?;
+    sites.follow_durably()?;
     sites.start_round();
     Ok(())
 }

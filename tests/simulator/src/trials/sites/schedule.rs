@@ -11,7 +11,7 @@ use crate::os;
 use crate::os::forks::Side;
 use crate::trials::keys::moving_slot;
 use crate::trials::schedule::{choose, operate, send};
-use crate::trials::trial::{Done, Mode, Persistence};
+use crate::trials::trial::{Done, Mode};
 use crate::trials::tripwire::{self, Fault, Outage, Trigger};
 use crate::trials::{Options, Subject, clocks, report};
 
@@ -30,8 +30,7 @@ pub(crate) fn run_all(options: Options, seeds: Range<u64>, subject: Subject) -> 
     };
     let (shape, mode) = DEPLOYMENTS[options.seed as usize % DEPLOYMENTS.len()];
     let mut sites = Sites::start(shape, mode, options)?;
-    sites.follow()?;
-    sites.sites[1].save(Persistence::Aof)?;
+    sites.follow_durably()?;
     for seed in seeds {
         if os::outside(|| report::branch(options.repeat_schedule(subject, seed))) == Side::Child {
             os::reseed(seed);

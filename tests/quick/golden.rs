@@ -16,6 +16,8 @@ use almandine_tests::resp::info_field;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Another process may take a free port before the node does.
 const START_ATTEMPTS: usize = 5;
+/// How many captures a test opens at once. All of them together have more nodes than two cores can serve with heartbeats.
+const OPEN_MAX: usize = 4;
 
 struct Node {
     process: ServerProcess,
@@ -150,9 +152,10 @@ fn open(capture: &Path) {
 }
 
 fn open_all(scenario: &str) {
+    let captures = captures(scenario);
     thread::scope(|scope| {
-        for capture in captures(scenario) {
-            scope.spawn(move || open(&capture));
+        for share in captures.chunks(captures.len().div_ceil(OPEN_MAX)) {
+            scope.spawn(move || share.iter().for_each(|capture| open(capture)));
         }
     });
 }

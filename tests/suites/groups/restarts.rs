@@ -160,6 +160,11 @@ fn after_a_power_loss_unacknowledged_writes_do_not_displace_a_successors_snapsho
         successor.is_some_and(|new| it.try_call(new, "SET k newer") == Ok(Value::ok()))
     });
     let successor = successor.expect("a primary");
+    // The successor stores its epoch in the background, from its first heartbeat on. A committed setting is stored after that.
+    group.wait("the successor's heartbeat", |it| {
+        field(it, 3 - former - successor, "last_failover_cause") == "automatic"
+    });
+    group.call_ok(successor, "CONFIG SET cluster-return-timeout 61000");
     wait_for_reply(&group, successor, "SAVE", &Value::ok());
     assert_serves_after_a_power_loss(&mut group, successor);
 }

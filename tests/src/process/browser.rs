@@ -49,6 +49,8 @@ impl Browser {
             .args(["--headless", "--no-sandbox", "--disable-gpu"])
             .args(["--disable-dev-shm-usage", "--no-first-run"])
             .args(["--disable-background-networking", "--disable-extensions"])
+            // Chromium refuses this port, which is in the range of the tests.
+            .arg("--explicitly-allowed-ports=10080")
             .arg("--remote-debugging-pipe")
             .arg(format!("--user-data-dir={}", profile.path("").display()))
             .stdin(Stdio::piped())

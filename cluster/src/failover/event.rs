@@ -6,8 +6,7 @@ use super::{
     Authority, DataState, FailoverRecord, HealthSample, LogView, Message, Position,
     ReplicationProgress, SeqNo, Settings, ShutdownOutcome, Step,
 };
-use crate::dataset::Lineage;
-use crate::dataset::LoadedSnapshot;
+use crate::dataset::{Lineage, LoadedSnapshot};
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::topology::Change;

@@ -86,10 +86,11 @@ impl Failover {
         self.needs_failover_check |= self.decisions.has_active_failover();
         let seq = ping.report.seq;
         let is_latest = self.detector.record_ping(from, ping.report, now.ms);
-        if is_latest && ping.claim.is_some() {
-            self.standings.record_claim(from, seq.incarnation);
-        }
+        let is_claiming = is_latest && ping.claim.is_some();
         let is_extended = is_latest && self.on_claim(from, seq, ping.claim, now.ms);
+        if is_claiming && self.detector.has_resumed(from) {
+            self.standings.record_resumption(from, seq.incarnation);
+        }
         let pong = Pong {
             ping_seq: seq,
             is_lease_granted: is_extended,

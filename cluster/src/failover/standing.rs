@@ -78,8 +78,8 @@ impl Standings {
         self.peers.insert(node, (standing, now));
     }
 
-    /// Forgets the stop of a primary that claims its lease in a later process.
-    pub(super) fn record_claim(&mut self, node: NodeId, incarnation: u64) {
+    /// Forgets the stop of a primary that serves again in a later process.
+    pub(super) fn record_resumption(&mut self, node: NodeId, incarnation: u64) {
         if (self.stop_of(node)).is_some_and(|stop| stop.incarnation != incarnation) {
             self.stops.remove(&node);
         }

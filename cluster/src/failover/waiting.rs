@@ -97,7 +97,7 @@ impl Failover {
     fn has_seen_serving(&self, primary: NodeId) -> bool {
         match primary == self.local.id() {
             true => self.lease.has_served(),
-            false => self.detector.claimed_at(primary).is_some(),
+            false => self.detector.has_resumed(primary),
         }
     }
 

@@ -19,6 +19,10 @@ const ONCE_FAILED: &[&str] = &[
     "crash-points --seed 1075066535 --only rolling-group/snapshots/durable --every 47",
     // The restarted primary of a new pair had forgotten its replica, and refused FORCE.
     "crash-points --seed 3881428311 --only pair-loss/cluster/async/consistent/forth --points Switchover",
+    // The first claim of a restarted primary ended the wait for it, while the other voters still took it for failed.
+    "contract --count 1 --seed 3832814696 --only planned/cluster/aof/async",
+    // The trial waited for the link of a replica that a late switchover had promoted.
+    "contract --count 1 --seed 113954939 --only planned/cluster/aof/async",
 ];
 
 simulations! {

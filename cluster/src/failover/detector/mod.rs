@@ -37,6 +37,8 @@ const CAP_MIN_MS: u64 = 250;
 const STALL_MS: u64 = 200;
 /// Age at which a peer's reported suspicions expire.
 const STALE_MS: u64 = 1000;
+/// A primary that has claimed its lease for this long has reached every voter that can hear it.
+const ESTABLISHED_MS: u64 = 1000;
 /// The adaptive timeout is the mean interval plus this many mean deviations.
 const DEVIATIONS: u64 = 8;
 
@@ -66,6 +68,14 @@ impl HeartbeatIntervals {
 pub(super) enum PingKind {
     Periodic,
     Urgent,
+}
+
+/// The claims of a primary's lease, in the last incarnation that made any.
+#[derive(Debug, Clone, Copy)]
+struct Claims {
+    incarnation: u64,
+    first_at: u64,
+    last_at: u64,
 }
 
 /// The detector's state for one peer.
@@ -99,8 +109,7 @@ struct PeerState {
     suspects: Vec<NodeId>,
     /// Since when it has been a primary without claiming its lease.
     no_claim_since: Option<u64>,
-    /// The last incarnation in which it claimed the lease, and the time of that claim.
-    claimed: Option<(u64, u64)>,
+    claimed: Option<Claims>,
     /// When its process first reported, or last reported that it was loading.
     started_at: u64,
     /// When the verdict last changed.
@@ -240,7 +249,14 @@ impl Detector {
 
     /// Returns when the node last claimed its lease, if it has done so since it became a primary.
     pub(super) fn claimed_at(&self, node: NodeId) -> Option<u64> {
-        Some(self.peer_states.get(&node)?.claimed?.1)
+        Some(self.peer_states.get(&node)?.claimed?.last_at)
+    }
+
+    /// Returns whether the node has resumed as a primary. Its first claim does not show that: the other voters may still
+    /// take it for failed, and would confirm a fence.
+    pub(super) fn has_resumed(&self, node: NodeId) -> bool {
+        let claimed = self.peer_states.get(&node).and_then(|peer| peer.claimed);
+        claimed.is_some_and(|claims| claims.last_at >= claims.first_at + ESTABLISHED_MS)
     }
 
     /// Returns when the node's process first reported or was last loading, or 0 if it has never reported.
@@ -387,7 +403,15 @@ impl Detector {
     pub(super) fn record_claim(&mut self, node: NodeId, is_primary: bool, claims: bool, now: u64) {
         if let Some(peer) = self.peer_states.get_mut(&node) {
             peer.claimed = match claims {
-                true => peer.report.as_ref().map(|it| (it.seq.incarnation, now)),
+                true => peer.report.as_ref().map(|report| {
+                    let incarnation = report.seq.incarnation;
+                    let earlier = peer.claimed.filter(|it| it.incarnation == incarnation);
+                    Claims {
+                        incarnation,
+                        first_at: earlier.map_or(now, |it| it.first_at),
+                        last_at: now,
+                    }
+                }),
                 false => peer.claimed.filter(|_| is_primary),
             };
             peer.no_claim_since = match is_primary && !claims {
@@ -404,7 +428,7 @@ impl Detector {
             let incarnation = peer.report.as_ref().map(|report| report.seq.incarnation);
             let has_restarted = peer
                 .claimed
-                .is_some_and(|(before, _)| Some(before) < incarnation);
+                .is_some_and(|claims| Some(claims.incarnation) < incarnation);
             let since = peer.no_claim_since;
             since.is_some_and(|since| has_restarted || now >= since + for_ms)
         };

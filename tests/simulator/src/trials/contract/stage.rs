@@ -206,14 +206,13 @@ impl Stage {
                 .ok()
         };
         let needed = offset(self.host(self.primary()?));
-        let mut members = self.members();
-        members.retain(|&it| self.is_running(it));
-        // A switchover that was requested earlier can still change the roles.
+        let mut replicas = self.replicas()?;
+        replicas.retain(|&it| self.is_running(it));
         self.trial.wait("the replicas to catch up", |trial| {
-            members.iter().all(|&node| {
-                let host = &trial.nodes[node];
-                let is_linked = host.info("replication", "master_link_status") == "up";
-                (is_linked || trial.is_primary(node)) && offset(host) >= needed
+            let mut hosts = replicas.iter().map(|&it| &trial.nodes[it]);
+            // A switchover that was requested earlier can still promote one of them, which then has no link.
+            hosts.all(|it| {
+                it.info("replication", "master_link_status") != "down" && offset(it) >= needed
             })
         })
     }

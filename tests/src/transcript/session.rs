@@ -11,8 +11,10 @@ use super::words;
 use crate::process::{wait_for, wait_until};
 use crate::resp::{Client, ClientError, Protocol, info_field};
 
-/// How long a reply may take. A string of 512 MB needs seconds on a busy machine.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a reply may take. On a busy virtual machine, the pages of a string of 512 MB alone can take half a minute.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long the server may take to notice that a client has connected, blocked or left.
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A reply that is not the expected one.
 #[derive(Debug)]
@@ -238,7 +240,7 @@ impl Session {
         if !deferred {
             return Ok(());
         }
-        let is_processed = wait_until(REPLY_TIMEOUT, || {
+        let is_processed = wait_until(NOTICE_TIMEOUT, || {
             let has_input = |connection: &mut Connection| connection.client.is_readable();
             self.clients.get_mut(name).is_none_or(has_input)
                 || self.info_number("blocked_clients") > blocked_before
@@ -273,7 +275,7 @@ impl Session {
             let value = fields.find_map(|f| f.strip_prefix(field)?.strip_prefix('='));
             Some(Ok(value?.to_owned()))
         };
-        wait_for(REPLY_TIMEOUT, find).unwrap_or(Err(ClientError::TimedOut))
+        wait_for(NOTICE_TIMEOUT, find).unwrap_or(Err(ClientError::TimedOut))
     }
 
     /// Reads the next reply, unless `expected` is `(no-reply)`.
@@ -337,7 +339,7 @@ impl Session {
         let several = self.clients.len() > 1;
         self.clients.clear();
         if several {
-            wait_until(REPLY_TIMEOUT, || {
+            wait_until(NOTICE_TIMEOUT, || {
                 self.info_number("connected_clients") <= connected
             });
         }

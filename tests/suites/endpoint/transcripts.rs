@@ -23,6 +23,8 @@ enum Kind {
 #[derive(Debug)]
 struct Exception {
     kind: Kind,
+    /// Whether the reply differs only if the replica is quick enough, so that a run need not use the exception.
+    depends_on_timing: bool,
     /// A path such as `server/info.conv`, or `*`.
     file: String,
     /// The first words of a request in lowercase, each followed by a space.
@@ -33,11 +35,12 @@ impl Exception {
     fn parse(line: &str) -> Exception {
         let (kind, file, words) = match line.splitn(3, ' ').collect::<Vec<_>>()[..] {
             ["skip", file, words] => (Kind::Skip, file, words),
-            ["differs", file, words] => (Kind::Differs, file, words),
+            ["differs" | "varies", file, words] => (Kind::Differs, file, words),
             _ => panic!("invalid exception: {line}"),
         };
         Exception {
             kind,
+            depends_on_timing: line.starts_with("varies "),
             file: file.to_owned(),
             words: words.to_lowercase() + " ",
         }
@@ -81,13 +84,16 @@ impl Exceptions {
 
     fn unused(&self) -> Vec<&Exception> {
         let unused = (0..self.all.len()).filter(|index| !self.used.contains(index));
-        unused.map(|index| &self.all[index]).collect()
+        let unused = unused.map(|index| &self.all[index]);
+        unused.filter(|it| !it.depends_on_timing).collect()
     }
 }
 
-/// The transcripts expect the default parameters.
+/// The transcripts expect the default parameters. Their largest values can hold a node up for a long time.
 fn plan() -> Plan {
     durable(&["--ack-mode", "async", "--appendonly", "no"])
+        .args(&["--cluster-node-timeout", "60000"])
+        .args(&["--endpoint-timeout", "50000"])
 }
 
 /// Database 0 is on the first shard, which also runs the commands without keys, and the others are on the other two.

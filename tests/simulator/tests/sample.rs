@@ -11,6 +11,8 @@ const ONCE_FAILED: &[&str] = &[
     "crash-points --seed 1799092734 --only site-follow-alone/group/async --points incr.aof",
     // The trial allowed no MISCONF between the repair of a disk and the next attempt to save.
     "schedules --seed 770246",
+    // Nor did it wait for the next attempt to append to the AOF of a backup.
+    "schedules --seed 4015945548",
     // The rolling upgrade went on after the crash, and stopped the last nodes that had the data.
     "crash-points --seed 2395960682 --only rolling-group/none/async --points #40",
     // A durable shard without an AOF lost its only in-sync copy, and the trial did not act as the operator.

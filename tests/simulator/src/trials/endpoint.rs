@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use almandine_cluster::slot::Slot;
 use almandine_probe::{Application, Failure};
+use almandine_tests::resp::info_field;
 
 use super::host::Host;
 use super::keys::TAGS;
@@ -181,19 +182,23 @@ pub(super) fn resume(trial: &mut Trial) -> Done {
         ..
     } = trial.entry.take().ok_or("no entry node")?;
     await_endpoint(trial, &witness)?;
-    await_snapshot_retries(trial)?;
+    await_disk_retries(trial)?;
     trial.entry = Some(Entry::start(witness, clients, generation + 1)?);
     Ok(())
 }
 
-/// A failed snapshot outlasts the fault of the disk: as in Redis, writes get MISCONF until the next attempt succeeds.
-fn await_snapshot_retries(trial: &mut Trial) -> Done {
-    if trial.setting.persistence != Persistence::Snapshots {
-        return Ok(());
-    }
-    trial.wait("the failed snapshots to be repeated", |trial| {
-        let has_saved = |it: &Host| it.info("persistence", "rdb_last_bgsave_status") == "ok";
-        trial.nodes.iter().all(has_saved)
+/// A failed snapshot or append outlasts the fault of the disk: as in Redis, writes get MISCONF until the next attempt
+/// succeeds. During a backup, every node has an AOF.
+fn await_disk_retries(trial: &mut Trial) -> Done {
+    let retries_snapshots = trial.setting.persistence == Persistence::Snapshots;
+    let has_recovered = |host: &Host| {
+        let info = host.text("INFO persistence");
+        let has_saved = info_field(&info, "rdb_last_bgsave_status") == Some("ok");
+        let cannot_append = info_field(&info, "aof_last_write_status") == Some("err");
+        (has_saved || !retries_snapshots) && !cannot_append
+    };
+    trial.wait("the failed writes to disk to be repeated", |trial| {
+        trial.nodes.iter().all(has_recovered)
     })
 }
 

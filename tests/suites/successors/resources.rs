@@ -64,6 +64,11 @@ fn a_standby_without_the_tier_or_an_index_is_refused_also_after_the_active_site_
     let restarted = site.restart_with(node, &["--tier-dir", "", "--tier-size", "0"]);
     restarted.expect("the standby starts");
     pair.assert_named_and_refused("lacks the tier of the active site");
+    // The standby may have built the first index during its start. It has no memory for one that arrives now.
+    let create = "FT.CREATE later PREFIX 1 item: SCHEMA name TEXT";
+    pair.until("a second index", || {
+        pair.primary().line(create).expect("a reply") == Value::ok()
+    });
     pair.assert_named_and_refused("search index");
     pair.kill_primary();
     let refusal = pair.tool_at_successor("standby promote --yes");

@@ -1,21 +1,17 @@
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
-  <groupId>almandine</groupId>
+  <parent>
+    <groupId>almandine</groupId>
+    <artifactId>parent</artifactId>
+    <version>1</version>
+    <relativePath>../../tests/data/pom.xml</relativePath>
+  </parent>
   <artifactId>linter</artifactId>
-  <version>1</version>
   <dependencies>
     <dependency>
       <groupId>com.puppycrawl.tools</groupId>
       <artifactId>checkstyle</artifactId>
-      <version>12.3.1</version>
+      <version>14.6.0</version>
     </dependency>
   </dependencies>
-  <build>
-    <plugins>
-      <plugin>
-        <artifactId>maven-dependency-plugin</artifactId>
-        <version>2.8</version>
-      </plugin>
-    </plugins>
-  </build>
 </project>

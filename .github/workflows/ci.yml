@@ -26,7 +26,7 @@ jobs:
         # The nightly job includes both parts of `.ci/run`.
         part: ${{ fromJSON((github.event_name == 'schedule' || inputs.release) && '["nightly"]' || '["tests", "lints"]') }}
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests create network namespaces and use io_uring and ptrace.
       options: --privileged --init
     steps:
@@ -34,12 +34,29 @@ jobs:
         with:
           # The nightly job builds earlier releases from the history.
           fetch-depth: ${{ matrix.part == 'nightly' && '0' || '1' }}
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version: "1.27"
           cache: false
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
       - uses: mamba-org/setup-micromamba@v2
-      - run: rustup component add clippy rustfmt && apt-get update && apt-get install -y python3-pip
+      # The builds of actions/setup-python are for Ubuntu, and this container is Debian.
+      - name: Install Python
+        run: |
+          micromamba create --yes --quiet --override-channels --channel conda-forge --prefix /opt/python "python=$(cat .python-version)" pip
+          ln -s /opt/python/bin/python3 /usr/local/bin/
+      - name: Install Maven
+        run: |
+          version=3.10.3
+          curl -fsS "https://repo.maven.apache.org/maven2/org/apache/maven/apache-maven/$version/apache-maven-$version-bin.tar.gz" | tar -xz -C /opt
+          echo "/opt/apache-maven-$version/bin" >>"$GITHUB_PATH"
+      - run: rustup component add clippy rustfmt
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: Swatinem/rust-cache@v2
         with:
@@ -64,7 +81,7 @@ jobs:
         shell: bash
     steps:
       - uses: actions/checkout@v4
-      - run: rustup default 1.95${{ runner.os == 'Windows' && '-x86_64-pc-windows-gnu' || '' }}
+      - run: rustup default 1.100${{ runner.os == 'Windows' && '-x86_64-pc-windows-gnu' || '' }}
       - uses: Swatinem/rust-cache@v2
       - run: cargo build --locked && cargo test --locked -p almandine-platform -p almandine-lua --tests
       - if: runner.os == 'Windows'

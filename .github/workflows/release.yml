@@ -27,7 +27,7 @@ jobs:
           grep -Fx "version: $version" deploy/helm/almandine/Chart.yaml
           grep -Fx "appVersion: $version" deploy/helm/almandine/Chart.yaml
           grep -Fx "## $version" CHANGELOG.md
-      - run: rustup default 1.95 && sudo apt-get update && sudo apt-get install -y redis-tools
+      - run: rustup default 1.100 && sudo apt-get update && sudo apt-get install -y redis-tools
       - run: deploy/package && deploy/smoke-test target/*-linux-gnu/dist/almandine
       - name: Build the images
         run: |
@@ -59,7 +59,7 @@ jobs:
         shell: bash
     steps:
       - uses: actions/checkout@v4
-      - run: rustup default 1.95-${{ matrix.target }} && cargo build --profile dist --locked
+      - run: rustup default 1.100-${{ matrix.target }} && cargo build --profile dist --locked
       - run: .ci/port target/dist/almandine${{ matrix.suffix }}
       - name: Build the archive
         run: |

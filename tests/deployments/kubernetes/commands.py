@@ -3,9 +3,6 @@
 import subprocess
 import time
 from collections.abc import Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
 class Failure(Exception):
@@ -36,7 +33,7 @@ def note(text: str) -> None:
     print(f"  {time.strftime('%H:%M:%S')} {text}", flush=True)
 
 
-def wait(what: str, seconds: int, poll: Callable[[], T | None]) -> T:
+def wait[T](what: str, seconds: int, poll: Callable[[], T | None]) -> T:
     """Returns the first true result of `poll`. A network error counts as a false one."""
     deadline = time.monotonic() + seconds
     while True:

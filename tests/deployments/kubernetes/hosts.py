@@ -4,7 +4,7 @@ import json
 import shlex
 from argparse import Namespace as Options
 from contextlib import ExitStack
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 from commands import CommandFailure, Failure, note, require, run, wait
 from counter import counting
@@ -36,7 +36,7 @@ def wait_until_overdue(release: Release, victim: Pod) -> None:
         if not pod:
             raise Failure(f"{victim.name} was removed although its host has no taint")
         # The garbage collector of pods runs every 20 s.
-        limit = datetime.now(timezone.utc) - timedelta(seconds=25)
+        limit = datetime.now(UTC) - timedelta(seconds=25)
         return pod.deleted_at is not None and datetime.fromisoformat(pod.deleted_at) < limit
 
     wait(f"the end of the grace period of {victim.name}", release.namespace.timeout, is_overdue)

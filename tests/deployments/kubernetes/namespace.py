@@ -32,7 +32,7 @@ class Pod:
     deleted_at: str | None
 
     @staticmethod
-    def parse(pod: Json) -> "Pod":
+    def parse(pod: Json) -> Pod:
         metadata, status = pod["metadata"], pod["status"]
         conditions = {it["type"]: it for it in status.get("conditions", [])}
         return Pod(

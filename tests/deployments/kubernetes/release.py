@@ -32,7 +32,7 @@ class Release:
     chart: str
     values: Json
 
-    def changed(self, values: Json) -> "Release":
+    def changed(self, values: Json) -> Release:
         return replace(self, values=merge(self.values, values))
 
     @property

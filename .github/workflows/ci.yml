@@ -49,8 +49,17 @@ jobs:
       # The builds of actions/setup-python are for Ubuntu, and this container is Debian.
       - name: Install Python
         run: |
-          micromamba create --yes --quiet --override-channels --channel conda-forge --prefix /opt/python "python=$(cat .python-version)" pip
-          ln -s /opt/python/bin/python3 /usr/local/bin/
+          install_python() {
+            micromamba create --yes --quiet --override-channels --channel conda-forge --prefix "/opt/python$1" "python=$1" pip
+            ln -s "/opt/python$1/bin/python$1" "/usr/local/bin/$2"
+          }
+          install_python "$(cat .python-version)" python3
+          if [ "$PART" = nightly ]; then
+            version=$(cat tests/data/search/.python-version)
+            install_python "$version" "python$version"
+          fi
+        env:
+          PART: ${{ matrix.part }}
       - name: Install Maven
         run: |
           version=3.10.3

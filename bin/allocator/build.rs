@@ -19,6 +19,7 @@ fn main() {
         .define("MI_MAX_ALIGN_SIZE", "8")
         .define("MI_DEBUG", "0")
         .define("NDEBUG", None)
+        .define("MI_NO_CXX_NEW_HANDLER", "1")
         .flag_if_supported("-ftls-model=initial-exec")
         .warnings(false)
         .link_lib_modifier("+whole-archive")

@@ -100,8 +100,8 @@ fn parse_hex(text: &str) -> Result<[u8; BYTES], NotAnId> {
     if digits.len() != 2 * BYTES {
         return Err(NotAnId);
     }
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-        *byte = digit(pair[0])? << 4 | digit(pair[1])?;
+    for (byte, &[high, low]) in bytes.iter_mut().zip(digits.as_chunks().0) {
+        *byte = digit(high)? << 4 | digit(low)?;
     }
     Ok(bytes)
 }

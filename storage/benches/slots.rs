@@ -69,7 +69,7 @@ fn key(n: usize) -> Vec<u8> {
 fn measure(db: &mut Db, op: Op, pipeline: usize, seed: u64) -> f64 {
     let mut rng = Rng::new(seed);
     let keys: Vec<u8> = (0..REQUESTS).flat_map(|_| key(rng.below(KEYS))).collect();
-    let keys: Vec<&[u8]> = keys.chunks_exact(16).collect();
+    let keys: Vec<&[u8]> = keys.chunks(16).collect();
     let start = Instant::now();
     for batch in keys.chunks(pipeline) {
         run(db, op, batch);

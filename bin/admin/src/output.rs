@@ -56,7 +56,7 @@ pub(crate) fn error(error: &anyhow::Error) {
 pub(crate) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let mut table = comfy_table::Table::new();
     table
-        .load_preset(comfy_table::presets::NOTHING)
+        .load_style(comfy_table::presets::NOTHING)
         .set_header(header);
     for row in rows {
         table.add_row(row.iter().map(|cell| printable(cell)));

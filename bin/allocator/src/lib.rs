@@ -69,8 +69,6 @@ unsafe impl GlobalAlloc for Mimalloc {
     }
 }
 
-/// `mi_option_purge_delay` from mimalloc.h, which the bindings do not export.
-const PURGE_DELAY: mimalloc::mi_option_t = 15;
 /// Overrides mimalloc's default of one second.
 const PURGE_DELAY_MS: c_long = 10_000;
 
@@ -90,7 +88,7 @@ pub fn configure(disable_thp: bool) {
 /// it, and faulting in a fresh page costs more than filling it.
 fn set_purge_delay() {
     // SAFETY: the call stores a number, and an option that mimalloc does not know is ignored.
-    unsafe { mimalloc::mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MS) }
+    unsafe { mimalloc::mi_option_set_default(mimalloc::mi_option_purge_delay, PURGE_DELAY_MS) }
 }
 
 /// Returns the allocator's name and its statistics and purge hooks.
@@ -181,10 +179,9 @@ mod tests {
     #[test]
     fn purge_delay_defaults_to_ten_seconds() {
         // SAFETY: the call reads a number.
-        let delay = || unsafe { mimalloc::mi_option_get(PURGE_DELAY) };
+        let delay = || unsafe { mimalloc::mi_option_get(mimalloc::mi_option_purge_delay) };
         let (name, one_second) = ("MIMALLOC_PURGE_DELAY", 1000);
         let from_env = std::env::var(name).ok().and_then(|text| text.parse().ok());
-        // The known default confirms that `PURGE_DELAY` is the right option number.
         assert_eq!(delay(), from_env.unwrap_or(one_second));
         set_purge_delay();
         assert_eq!(delay(), from_env.unwrap_or(PURGE_DELAY_MS));

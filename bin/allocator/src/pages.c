@@ -8,14 +8,14 @@
 // owns, so a higher threshold would move blocks in circles.
 bool almandine_is_on_sparse_page(const void* address) {
   const mi_page_t* page = _mi_safe_ptr_page(address);
-  if (page == NULL || page->block_size > MI_LARGE_MAX_OBJ_SIZE) {
+  if (page == NULL) {
     return false;
   }
+  const size_t block_size = mi_page_block_size(page);
   // The caller's block keeps the page alive. Another thread may change the count, which only makes the answer stale.
-  const size_t used = *(const volatile uint16_t*)&page->used;
-  if (used + page->reserved / 8U >= page->reserved) {
+  if (block_size > MI_LARGE_MAX_OBJ_SIZE || mi_page_is_mostly_used(page)) {
     return false;
   }
   // This thread's next block of that size would be on the same page.
-  return page != mi_page_queue(mi_theap_get_default(), page->block_size)->first;
+  return page != mi_page_queue(mi_theap_get_default(), block_size)->first;
 }

@@ -223,7 +223,7 @@ impl Sequence {
         let words = call(client, &["HGETALL", key])?;
         let words = words.elements().unwrap_or_default();
         let mut hash_positions = BTreeMap::new();
-        for pair in words.chunks_exact(2) {
+        for pair in words.as_chunks::<2>().0 {
             let read = number(&pair[0]).zip(number(&pair[1]).map(Position::Nth));
             let (number, position) = read.ok_or_else(|| format!("{key}: {pair:?}"))?;
             hash_positions.insert(number, position);

@@ -10,7 +10,7 @@ use almandine_catalog::CommandIndex;
 use almandine_catalog::params::{Params, PasswordHash};
 use almandine_cluster::health::UserLogins;
 use almandine_cluster::id::NodeId;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 use super::{AclSnapshot, Defaults, User};

@@ -159,7 +159,7 @@ impl Session {
         if (affects_feeds || !changes.subscriptions.is_empty()) && (has_listened || self.listens())
         {
             self.revision.feeds += 1;
-            self.last_changes = Some(changes.subscriptions).filter(|_| !affects_feeds);
+            self.last_changes = (!affects_feeds).then_some(changes.subscriptions);
         }
     }
 

@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hasher};
 use std::io;
 use std::path::Path;
 
-use pkcs8::{EncryptedPrivateKeyInfo, SecretDocument};
+use pkcs8::{EncryptedPrivateKeyInfoRef, SecretDocument};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
@@ -109,7 +109,7 @@ fn decrypt(text: &str, password: &[u8]) -> Result<PrivateKeyDer<'static>, String
         return Err("private key is encrypted, but no password is configured".into());
     }
     let (_, document) = SecretDocument::from_pem(text).map_err(|error| error.to_string())?;
-    let info = EncryptedPrivateKeyInfo::try_from(document.as_bytes());
+    let info = EncryptedPrivateKeyInfoRef::try_from(document.as_bytes());
     let info = info.map_err(|error| format!("unsupported private key encryption: {error}"))?;
     let key = info.decrypt(password).map_err(|_| {
         "cannot decrypt private key: the password is wrong, or the encryption is not PBES2 with AES"

@@ -7,7 +7,7 @@ const COMPRESSED: u8 = 0xc3;
 const EXPANSION_MAX: usize = 88;
 
 /// Returns an upper bound in bytes: anything that resembles a compressed string is counted as one.
-pub fn unpacked_len(rdb: &[u8]) -> usize {
+pub(crate) fn unpacked_len(rdb: &[u8]) -> usize {
     let starts = (0..rdb.len()).filter(|&at| rdb[at] == COMPRESSED);
     let strings = starts.filter_map(|at| declared_len(&rdb[at + 1..]));
     rdb.len() + strings.sum::<usize>()

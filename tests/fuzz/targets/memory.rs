@@ -1,4 +1,5 @@
 //! An allocator that checks peak memory use while an input is parsed.
+#![expect(unsafe_code, reason = "`GlobalAlloc` is an unsafe trait")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -17,7 +18,7 @@ const BASE_ALLOWANCE: usize = 1 << 20;
 const FACTOR: usize = 10;
 
 /// Runs `read` and asserts that its peak memory is within the limit for an input of `len` bytes.
-pub fn bounded<T>(len: usize, read: impl FnOnce() -> T) -> T {
+pub(crate) fn bounded<T>(len: usize, read: impl FnOnce() -> T) -> T {
     let before = ALLOCATED.load(Relaxed);
     PEAK.store(before, Relaxed);
     let result = read();
@@ -35,11 +36,13 @@ unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let allocated = ALLOCATED.fetch_add(layout.size(), Relaxed) + layout.size();
         PEAK.fetch_max(allocated, Relaxed);
+        // SAFETY: the caller follows the same contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         ALLOCATED.fetch_sub(layout.size(), Relaxed);
+        // SAFETY: the block came from `System`, with this layout.
         unsafe { System.dealloc(block, layout) }
     }
 }

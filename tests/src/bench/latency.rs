@@ -189,9 +189,11 @@ impl Latencies {
     /// Returns the median p99 of short windows in the first half of the run, when keys expire. If the hypervisor pauses
     /// this host for more than 1% of the time, the overall p99 measures those pauses, but most windows contain none.
     fn typical_p99(&self) -> u64 {
-        let windows = self.in_order[..self.in_order.len() / 2].chunks_exact(WINDOW);
-        let p99 = |window: &[u64]| *window.to_vec().select_nth_unstable(WINDOW * 99 / 100).1 as f64;
-        median(windows.map(p99)) as u64
+        let (windows, _) = self.in_order[..self.in_order.len() / 2].as_chunks();
+        let p99 = |window: &[u64; WINDOW]| {
+            *window.to_vec().select_nth_unstable(WINDOW * 99 / 100).1 as f64
+        };
+        median(windows.iter().map(p99)) as u64
     }
 
     fn summary(&self) -> String {

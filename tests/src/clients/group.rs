@@ -324,9 +324,9 @@ fn query(port: u16, words: &[&str]) -> Option<Value> {
 /// A field of a record, which is an array of names and values.
 fn field(record: &Value, name: &str) -> Option<String> {
     let fields = record.clone().elements()?;
-    let mut pairs = fields.chunks_exact(2);
-    let pair = pairs.find(|pair| pair[0].text().as_deref() == Some(name))?;
-    pair[1].text()
+    let mut pairs = fields.as_chunks().0.iter();
+    let [_, value] = pairs.find(|[key, _]| key.text().as_deref() == Some(name))?;
+    value.text()
 }
 
 fn is_healthy(port: u16) -> bool {

@@ -189,9 +189,8 @@ fn content(client: &mut Client, name: &[u8]) -> Option<Content> {
 }
 
 fn pairs(flat: Vec<Vec<u8>>) -> Vec<(Vec<u8>, Vec<u8>)> {
-    flat.chunks_exact(2)
-        .map(|pair| (pair[0].clone(), pair[1].clone()))
-        .collect()
+    let (pairs, _) = flat.as_chunks::<2>();
+    pairs.iter().cloned().map(Into::into).collect()
 }
 
 fn path_hash(client: &mut Client, name: &[u8]) -> Content {

@@ -103,10 +103,8 @@ fn hello_fields(value: &Value) -> Option<(Vec<Value>, Option<Value>)> {
     let pairs: Vec<(Value, Value)> = match value {
         Value::Map(pairs) => pairs.clone(),
         Value::Array(elements) => {
-            let pairs = elements.chunks_exact(2);
-            pairs
-                .map(|pair| (pair[0].clone(), pair[1].clone()))
-                .collect()
+            let (pairs, _) = elements.as_chunks::<2>();
+            pairs.iter().cloned().map(Into::into).collect()
         }
         _ => return None,
     };

@@ -62,14 +62,15 @@ fn build() -> PathBuf {
     profile_dir.join("almandine")
 }
 
-/// Returns `target/<profile>`, which contains this executable directly or in `deps`.
+/// Returns `target/<profile>`, which contains this executable directly or in `build/<package>/<hash>/out`.
 fn profile_dir() -> PathBuf {
     let program = std::env::current_exe().expect("the path of the running program is known");
     let dir = program.parent().expect("a program is in a directory");
-    match dir.file_name() {
-        Some(name) if name == "deps" => dir.parent().expect("deps is in a directory").to_owned(),
-        _ => dir.to_owned(),
-    }
+    let levels = if dir.ends_with("out") { 4 } else { 0 };
+    let profile_dir = dir.ancestors().nth(levels);
+    profile_dir
+        .expect("`out` is in a target directory")
+        .to_owned()
 }
 
 fn profile_name(profile_dir: &Path) -> &str {

@@ -437,9 +437,14 @@ fn config_set_accepts_config_get_output() {
     let all = node.call("CONFIG GET *");
     let words: Vec<&str> = all.split("\r\n").collect();
     // The reply is `*n` followed by alternating `$length` and value lines.
-    let texts: Vec<&str> = words[1..].chunks_exact(2).map(|pair| pair[1]).collect();
+    let texts: Vec<&str> = words[1..]
+        .as_chunks()
+        .0
+        .iter()
+        .map(|[_, text]| *text)
+        .collect();
     assert!(texts.len() > 400, "{}", texts.len());
-    for pair in texts.chunks_exact(2) {
+    for pair in texts.as_chunks::<2>().0 {
         let reply = node.call(&format!("CONFIG SET {} \"{}\"", pair[0], pair[1]));
         let is_read_only =
             reply.contains("can't set immutable") || reply.contains("can't set protected");

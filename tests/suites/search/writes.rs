@@ -75,8 +75,10 @@ impl Model {
                     request[1].clone(),
                     Document::from_iter(
                         split(&flat(reply))
-                            .chunks_exact(2)
-                            .map(|it| (it[0].clone(), it[1].clone())),
+                            .as_chunks()
+                            .0
+                            .iter()
+                            .map(|[field, value]| (field.clone(), value.clone())),
                     ),
                 )
             });

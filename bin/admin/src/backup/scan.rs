@@ -115,7 +115,11 @@ pub(crate) fn scan(
     );
     let (_, Hashing(_, hasher)) = reader.into_rest();
     Ok(Scanned {
-        sha256: format!("{:x}", hasher.finalize()),
+        sha256: hasher
+            .finalize()
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect(),
         keys,
         homes,
     })

@@ -31,8 +31,10 @@ impl Fields {
         let elements = reply.elements().unwrap_or_default();
         Fields(
             elements
-                .chunks_exact(2)
-                .filter_map(|pair| pair[0].text().zip(pair[1].text()))
+                .as_chunks()
+                .0
+                .iter()
+                .filter_map(|[name, value]| name.text().zip(value.text()))
                 .collect(),
         )
     }
@@ -74,8 +76,9 @@ pub(crate) fn field<'a>(reply: &'a Value, name: &str) -> Option<&'a Value> {
     let Value::Array(elements) = reply else {
         return None;
     };
-    elements
-        .chunks_exact(2)
-        .find(|pair| pair[0].bytes() == Some(name.as_bytes()))
-        .map(|pair| &pair[1])
+    let (pairs, _) = elements.as_chunks();
+    pairs
+        .iter()
+        .find(|[key, _]| key.bytes() == Some(name.as_bytes()))
+        .map(|[_, value]| value)
 }

@@ -15,9 +15,9 @@ impl Histogram {
     fn parse(entry: &Value) -> Option<Histogram> {
         let steps = field(entry, "histogram_usec")?.clone().elements()?;
         let (mut buckets, mut lower) = (BTreeMap::new(), 0);
-        for step in steps.chunks_exact(2) {
-            let calls = step[1].integer()?.unsigned_abs();
-            buckets.insert(step[0].integer()?.unsigned_abs(), calls.checked_sub(lower)?);
+        for [micros, calls] in steps.as_chunks().0 {
+            let calls = calls.integer()?.unsigned_abs();
+            buckets.insert(micros.integer()?.unsigned_abs(), calls.checked_sub(lower)?);
             lower = calls;
         }
         Some(Histogram(buckets))
@@ -107,8 +107,10 @@ impl Counters {
         latency.retain(|command, _| info.get(&format!("cmdstat_{command}")).is_some());
         latency.extend(
             histograms
-                .chunks_exact(2)
-                .filter_map(|pair| pair[0].text().zip(Histogram::parse(&pair[1]))),
+                .as_chunks()
+                .0
+                .iter()
+                .filter_map(|[command, entry]| command.text().zip(Histogram::parse(entry))),
         );
         Counters { info, latency }
     }

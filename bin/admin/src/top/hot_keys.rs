@@ -54,8 +54,8 @@ impl Session {
                 .unwrap_or_default()
         });
         let rate = |ranking: &[Value], key: &Value| {
-            let pair = ranking.chunks_exact(2).find(|pair| pair[0] == *key)?;
-            Some(pair[1].integer()? as f64 / seconds)
+            let [_, count] = ranking.as_chunks().0.iter().find(|[name, _]| name == key)?;
+            Some(count.integer()? as f64 / seconds)
         };
         let only_by_net = net.iter().step_by(2).filter(|key| !cpu.contains(key));
         cpu.iter()

@@ -152,12 +152,11 @@ impl Kind for SavePoints {
     fn read(&self, words: &[&[u8]], parsed: &mut Vec<SavePoint>) -> Result<(), ParamError> {
         const INVALID: ParamError = ParamError::new("Invalid save parameters");
         parsed.clear();
-        let pairs = words.chunks_exact(2);
-        if !pairs.remainder().is_empty() {
+        let (pairs, []) = words.as_chunks::<2>() else {
             return Err(INVALID);
-        }
+        };
         for pair in pairs {
-            let [Some(seconds), Some(changes)] = [pair[0], pair[1]].map(number::parse_i64) else {
+            let [Some(seconds), Some(changes)] = pair.map(number::parse_i64) else {
                 return Err(INVALID);
             };
             let changes = i32::try_from(changes).map_err(|_| INVALID)?;
@@ -211,12 +210,11 @@ impl Kind for ClassLimits {
     const MULTI_WORD: bool = true;
 
     fn read(&self, words: &[&[u8]], parsed: &mut OutputLimits) -> Result<(), ParamError> {
-        let groups = words.chunks_exact(4);
-        if !groups.remainder().is_empty() {
+        let (groups, []) = words.as_chunks::<4>() else {
             return Err(ParamError::new(
                 "Wrong number of arguments in buffer limit configuration.",
             ));
-        }
+        };
         for group in groups {
             let limit = match group[0].to_ascii_lowercase().as_slice() {
                 b"normal" => &mut parsed.normal,

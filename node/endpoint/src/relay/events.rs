@@ -233,7 +233,7 @@ impl Relay {
         let left = sent.checked_sub(outcome.count)?;
         self.output.append(outcome.replies);
         // The owner that has replayed a receipt has not seen the scripts.
-        let ran_on = Some(self.lanes[lane].shard).filter(|_| !matches!(end, End::Replayed));
+        let ran_on = (!matches!(end, End::Replayed)).then_some(self.lanes[lane].shard);
         self.complete(outcome.count, |shard| ran_on == Some(shard));
         self.first.asked = None;
         match end {

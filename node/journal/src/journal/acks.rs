@@ -145,7 +145,7 @@ impl Journal {
         // It fails if replies do not wait for replicas.
         let _ = self
             .confirmed
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, lower);
+            .try_update(Ordering::AcqRel, Ordering::Acquire, lower);
     }
 
     /// Returns the confirmed offset, or `None` if replies do not wait for replicas.

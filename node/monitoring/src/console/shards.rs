@@ -69,7 +69,7 @@ pub(super) fn shards(node: &NodeReport) -> Vec<Shard> {
     match &node.members {
         Some(members) => {
             let shards = members.shards.iter();
-            let slots = |shard: &ShardMembers| Some(shard.slots).filter(|_| node.server.is_cluster);
+            let slots = |shard: &ShardMembers| node.server.is_cluster.then_some(shard.slots);
             let shards = shards.map(|shard| Shard {
                 slots: slots(shard),
                 ..cluster_shard(shard, members)

@@ -14,7 +14,7 @@
 use almandine_cluster::duplicates::ProcessId;
 use almandine_cluster::version::{ClusterVersion, Feature};
 use almandine_engine::cluster::bus_counters::DropReason;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 use super::channel::Service;

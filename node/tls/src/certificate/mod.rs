@@ -49,13 +49,18 @@ fn parse(certificate: &CertificateDer<'_>) -> Result<Certificate, String> {
 /// Whether the certificate's extended key usage, if it has one, allows client authentication.
 pub(crate) fn allows_client_auth(certificate: &CertificateDer<'_>) -> bool {
     let usage = parse(certificate).ok();
-    let usage = usage.and_then(|it| it.tbs_certificate.get::<ExtendedKeyUsage>().ok()?);
+    let usage = usage.and_then(|it| {
+        it.tbs_certificate()
+            .get_extension::<ExtendedKeyUsage>()
+            .ok()?
+    });
     usage.is_none_or(|(_, usage)| usage.0.contains(&CLIENT_AUTH))
 }
 
 /// Whether the certificate names its own subject as its issuer.
 pub(crate) fn is_self_issued(certificate: &CertificateDer<'_>) -> bool {
-    parse(certificate).is_ok_and(|it| it.tbs_certificate.issuer == it.tbs_certificate.subject)
+    parse(certificate)
+        .is_ok_and(|it| it.tbs_certificate().issuer() == it.tbs_certificate().subject())
 }
 
 /// Checks that a peer may use the certificate at `now` for `purpose`, which is an extended key usage.
@@ -65,8 +70,8 @@ pub(crate) fn check_use(
     now: UnixTime,
 ) -> Result<(), CertificateError> {
     let fields = parse(certificate).map_err(|_| CertificateError::BadEncoding)?;
-    let fields = fields.tbs_certificate;
-    let [not_before, not_after] = [fields.validity.not_before, fields.validity.not_after]
+    let fields = fields.tbs_certificate();
+    let [not_before, not_after] = [fields.validity().not_before, fields.validity().not_after]
         .map(|it| UnixTime::since_unix_epoch(it.to_unix_duration()));
     if now < not_before {
         return Err(CertificateError::NotValidYetContext {
@@ -80,7 +85,7 @@ pub(crate) fn check_use(
             not_after,
         });
     }
-    match fields.get::<ExtendedKeyUsage>() {
+    match fields.get_extension::<ExtendedKeyUsage>() {
         Err(_) => Err(CertificateError::BadEncoding),
         Ok(Some((_, usage))) if !usage.0.contains(&purpose) => {
             Err(CertificateError::InvalidPurpose)
@@ -95,12 +100,13 @@ impl SubjectNames {
         let Ok(certificate) = parse(certificate) else {
             return SubjectNames::default();
         };
-        let subject = &certificate.tbs_certificate.subject.0;
-        let mut attributes = subject.iter().flat_map(|part| part.0.iter());
-        let common = attributes
+        let fields = certificate.tbs_certificate();
+        let common = fields
+            .subject()
+            .iter()
             .find(|attribute| attribute.oid == COMMON_NAME)
             .and_then(|attribute| String::from_utf8(attribute.value.value().to_vec()).ok());
-        let alt_names = certificate.tbs_certificate.get::<SubjectAltName>();
+        let alt_names = fields.get_extension::<SubjectAltName>();
         let alt_names = alt_names.ok().flatten().map(|(_, names)| names.0);
         let uris = alt_names
             .into_iter()
@@ -118,13 +124,14 @@ impl SubjectNames {
 
 impl CertificateInfo {
     pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
-        let certificate = parse(certificate).ok()?.tbs_certificate;
-        let serial = certificate.serial_number.as_bytes().iter();
+        let certificate = parse(certificate).ok()?;
+        let fields = certificate.tbs_certificate();
+        let serial = fields.serial_number().as_bytes().iter();
         let digits = serial.map(|byte| format!("{byte:02X}"));
         Some(CertificateInfo {
             // Strip the leading zero byte that DER adds to keep the number positive.
             serial: digits.collect::<String>().trim_start_matches("00").into(),
-            not_after: certificate.validity.not_after.to_unix_duration(),
+            not_after: fields.validity().not_after.to_unix_duration(),
         })
     }
 }
@@ -132,7 +139,7 @@ impl CertificateInfo {
 impl Validity {
     pub(crate) fn of(certificate: &CertificateDer<'_>) -> Result<Self, String> {
         let certificate = parse(certificate)?;
-        let validity = certificate.tbs_certificate.validity;
+        let validity = certificate.tbs_certificate().validity();
         Ok(Validity {
             not_before: validity.not_before.to_unix_duration(),
             not_after: validity.not_after.to_unix_duration(),

@@ -23,7 +23,7 @@ impl PrefixSums {
         let mut node = slot + 1;
         while node <= SLOTS {
             self.0[node] = self.0[node].wrapping_add_signed(delta as i64);
-            node += node & node.wrapping_neg();
+            node += node.isolate_lowest_one();
         }
     }
 

@@ -167,8 +167,9 @@ impl Suggestions {
                 break;
             }
             let block = run.bound.at.block;
-            for index in run.bound.at.index..run.end {
-                let score = prefix.score(&self.blocks[block].entries[index], run.factor);
+            let first = run.bound.at.index;
+            for (index, entry) in (first..).zip(&self.blocks[block].entries[first..run.end]) {
+                let score = prefix.score(entry, run.factor);
                 let rank = Rank {
                     score,
                     at: Position { block, index },

@@ -97,7 +97,7 @@ fn matches_map_model() {
         match rng.below(5) {
             0 | 1 => assert_eq!(set.remove(&name), model.remove(&name).is_some()),
             2 => {
-                let text = Some(b"{}".to_vec()).filter(|_| rng.below(2) == 0);
+                let text = (rng.below(2) == 0).then(|| b"{}".to_vec());
                 let exists = set.set_attributes(&name, text.as_deref());
                 let known: Option<&mut (Vec<f32>, Option<Vec<u8>>)> = model.get_mut(&name);
                 assert_eq!(exists, known.is_some());

@@ -23,7 +23,7 @@ const MESSAGE_MAX: usize = u32::MAX as usize;
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 fn frames(ticket: u64, chunks: &Chunks) -> impl Iterator<Item = Vec<u8>> {
-    let marks = || [b'N'].into_iter().chain(std::iter::repeat(b'C'));
+    let marks = || std::iter::once(b'N').chain(std::iter::repeat(b'C'));
     let mut pieces = chunks
         .iter()
         .flat_map(move |it| marks().zip(it.chunks(PIECE_MAX)))

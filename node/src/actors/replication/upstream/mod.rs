@@ -404,7 +404,7 @@ impl Link {
     ) -> Result<PsyncReply, LinkError> {
         if !matches!(self.node.replication.failover(), Failover::InProgress(..)) {
             let id = handshake::resumable_id(&self.node, comparison);
-            let id = Some(id).filter(|_| !self.sample_resync.is_due());
+            let id = (!self.sample_resync.is_due()).then_some(id);
             let reply = handshake::psync(connection, &self.node, id, false).await;
             let reply = reply.map_err(|error| error.at(comparison.source))?;
             self.sample_resync.start();

@@ -173,7 +173,10 @@ impl Stream<'_> {
                 let count = tier::prepare(link, Requests { buffer, batch }).await?;
                 shorten(batch, parser, count);
             }
-            let awaited = Some(Requests { buffer, batch }).filter(|_| self.prober.awaits_answer());
+            let awaited = self
+                .prober
+                .awaits_answer()
+                .then_some(Requests { buffer, batch });
             let answer = awaited.and_then(find_answer);
             let last = answer.as_ref().map_or(batch.requests.len() - 1, |it| it.0);
             let used = batch.requests[last].end as usize;

@@ -120,7 +120,7 @@ impl SnapshotWalk {
                     .and_then(Entry::cold)
                     .zip(entry.cold());
                 both.inspect(|(current, copy)| current.share_damage_of(copy));
-                self.cold.failure = Some(error).filter(|_| !self.cold.omits_unreadable);
+                self.cold.failure = (!self.cold.omits_unreadable).then_some(error);
             }
         }
         true

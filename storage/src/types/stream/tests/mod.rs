@@ -254,7 +254,7 @@ fn groups(stream: &Stream) -> String {
 }
 
 fn from_hex(hex: &str) -> Vec<u8> {
-    let digits = hex.as_bytes().chunks_exact(2);
+    let digits = hex.as_bytes().chunks(2);
     let text = digits.map(|pair| std::str::from_utf8(pair).expect("digits"));
     text.map(|pair| u8::from_str_radix(pair, 16).expect("digits"))
         .collect()

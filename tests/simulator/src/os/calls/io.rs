@@ -1,6 +1,6 @@
 //! Calls on descriptors of any kind, and the waits for them.
 
-use std::ffi::c_int;
+use std::ffi::{c_int, c_void};
 use std::slice;
 use std::time::Duration;
 
@@ -60,7 +60,9 @@ fn collect_events(kernel: &mut Kernel, epoll: Object, into: &mut [epoll_event]) 
 }
 
 replace! {
-    fn write(fd: Fd, bytes: *const u8, length: usize) -> usize { write_bytes(fd, slice::from_raw_parts(bytes, length)) }
+    fn write(fd: Fd, bytes: *const c_void, length: usize) -> isize {
+        write_bytes(fd, slice::from_raw_parts(bytes.cast(), length)).map(usize::cast_signed)
+    }
 
     fn writev(fd: Fd, parts: *const iovec, count: c_int) -> usize {
         let parts = slice::from_raw_parts(parts, count as usize).iter();
@@ -72,13 +74,14 @@ replace! {
         Ok(writev(fd, (*message).msg_iov, (*message).msg_iovlen as c_int))
     }
 
-    fn read(fd: Fd, into: *mut u8, length: usize) -> usize {
-        let into = slice::from_raw_parts_mut(into, length);
-        match object(fd)? {
+    fn read(fd: Fd, into: *mut c_void, length: usize) -> isize {
+        let into = slice::from_raw_parts_mut(into.cast(), length);
+        let received = match object(fd)? {
             Object::Socket(_) => sockets::receive(fd, into, 0),
             Object::File(_) => files::read(fd, into),
             _ => Err(EAGAIN),
-        }
+        };
+        received.map(usize::cast_signed)
     }
 
     fn close(fd: Fd) -> c_int {

@@ -51,6 +51,10 @@ impl Returned for i64 {
     const FAILURE: Self = -1;
 }
 
+impl Returned for isize {
+    const FAILURE: Self = -1;
+}
+
 impl Returned for usize {
     const FAILURE: Self = usize::MAX;
 }

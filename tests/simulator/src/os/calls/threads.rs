@@ -154,8 +154,19 @@ replace! {
         }
     }
 
-    fn exit(code: c_int) -> c_int { exit_process(code) }
-
     // The standard library lets only one thread call `exit`, and pauses all later ones. Nodes exit that way only on errors.
     fn pause() -> c_int { exit_process(1) }
+}
+
+/// Written out, because `replace!` needs a result.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn exit(code: c_int) -> ! {
+    if crate::os::IS_INSIDE.load(std::sync::atomic::Ordering::Relaxed) {
+        exit_process(code);
+    }
+    // SAFETY: the original has this signature.
+    unsafe {
+        let original = libc::dlsym(libc::RTLD_NEXT, c"exit".as_ptr());
+        std::mem::transmute::<super::Address, unsafe extern "C" fn(c_int) -> !>(original)(code)
+    }
 }

@@ -33,7 +33,7 @@ impl Ledger {
         let shared = ledger.clone();
         thread::spawn(move || {
             let mut node = 0;
-            for number in 0_u64.. {
+            for number in 0..u64::MAX {
                 let sent_at = Instant::now();
                 match request(nodes[node], 0, &["RPUSH", &key(), &number.to_string()]) {
                     Some(_) => shared.writes().push(Write {

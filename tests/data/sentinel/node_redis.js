@@ -10,7 +10,8 @@ const timeouts = { connectTimeout: 1000, socketTimeout: 1000 };
 const tuning = {
   // Without a retry limit, a client that queried a Sentinel right after the failure retries the dead primary forever.
   nodeClientOptions: { socket: { ...timeouts, reconnectStrategy: (attempts) => (attempts < 3 ? 50 : false) } },
-  sentinelClientOptions: { socket: timeouts },
+  // Without pings, the idle subscription times out during each wait for a frozen Sentinel, and version 6 starts over.
+  sentinelClientOptions: { socket: timeouts, pingInterval: 250 },
 };
 const sentinel = createSentinel({
   name: 'mymaster',

@@ -17,6 +17,11 @@ fn main() {
         .file("src/pages.c")
         .include(&include)
         .define("MI_MAX_ALIGN_SIZE", "8")
+        // By default only whole huge pages go back to the OS, and compaction frees few of those.
+        .define("MI_DEFAULT_ALLOW_THP", "1")
+        // The server counts its memory itself, so allocations need not pay for sampling.
+        .define("MI_STATS", "0")
+        .define("MI_PROFILE", "0")
         .define("MI_DEBUG", "0")
         .define("NDEBUG", None)
         .define("MI_NO_CXX_NEW_HANDLER", "1")

@@ -87,8 +87,12 @@ pub fn configure(disable_thp: bool) {
 /// Retains freed memory for ten seconds, like jemalloc, unless `MIMALLOC_PURGE_DELAY` is set. A busy node soon reuses
 /// it, and faulting in a fresh page costs more than filling it.
 fn set_purge_delay() {
-    // SAFETY: the call stores a number, and an option that mimalloc does not know is ignored.
-    unsafe { mimalloc::mi_option_set_default(mimalloc::mi_option_purge_delay, PURGE_DELAY_MS) }
+    // SAFETY: the calls only store numbers.
+    unsafe {
+        mimalloc::mi_option_set_default(mimalloc::mi_option_purge_delay, PURGE_DELAY_MS);
+        // mimalloc multiplies the delay by this.
+        mimalloc::mi_option_set_default(mimalloc::mi_option_arena_purge_mult, 1);
+    }
 }
 
 /// Returns the allocator's name and its statistics and purge hooks.
@@ -168,6 +172,19 @@ mod tests {
         assert!(count_sparse(&blocks) < 200);
         let kept = Vec::from_iter(blocks.into_iter().step_by(4));
         assert!(count_sparse(&kept) > 2400);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_purge_returns_free_pages_that_lie_between_used_ones() {
+        let resident = || almandine_platform::process::resident_memory().unwrap();
+        let blocks = Vec::from_iter((0..128_000).map(|_| vec![1_u8; 1000]));
+        let before = resident();
+        // Every huge page keeps some blocks.
+        let kept = Vec::from_iter(blocks.into_iter().step_by(1000));
+        purge();
+        assert!(resident() + (64 << 20) < before);
+        drop(kept);
     }
 
     #[test]

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use almandine_probe::free_port;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, SanType,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, SanType,
 };
 use rustls::crypto::SupportedKxGroup;
 use rustls::crypto::aws_lc_rs::default_provider;
@@ -56,6 +57,7 @@ impl CertificateAuthority {
         let (dir, key) = (Directory::new(), new_key());
         let mut params = certificate_params("the authority of a test");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         let certificate = params.self_signed(&key).expect("sign the CA certificate");
         fs::write(dir.path("ca.crt"), certificate.pem()).expect("write the CA certificate");
         let issuer = Issuer::new(params, key);
@@ -73,6 +75,8 @@ impl CertificateAuthority {
     /// Like `issue`, but lets `change` modify the certificate before it is signed.
     pub fn issue_with(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) {
         let mut params = certificate_params(name);
+        // Python requires this, and the key usage of the CA.
+        params.use_authority_key_identifier_extension = true;
         change(&mut params);
         let key = new_key();
         let certificate = params

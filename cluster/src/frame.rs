@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::adoption::AdoptedConfig;
 use crate::failover;
 use crate::id::{ClusterId, NodeId};
+use crate::location::Location;
 use crate::raft::state::{DecodeError, JoinRequest, Request, RequestSeq, decode, encode};
 use crate::record::{Generation, Joining};
 use crate::slot::SlotSet;
@@ -120,6 +121,8 @@ pub enum Body {
     },
     /// The sender does not join through the receiver, because it has keys and would lose these slots.
     SlotsKept(SlotSet),
+    /// The sender's region and zone. Replaces [`Body::Zone`] for a peer that supports [`Feature::Regions`].
+    Location(#[serde(with = "crate::named_fields")] Location),
 }
 
 /// The messages by which one cluster moves into another.
@@ -200,6 +203,7 @@ impl Body {
             Body::Merge(Merge::Offer { topology, .. }) => topology.version(),
             Body::SettingsDigest(_) | Body::Unsupported { .. } => Feature::Managed.version(),
             Body::SlotsTaken { .. } | Body::SlotsKept(_) => Feature::SlotClaims.version(),
+            Body::Location(_) => Feature::Regions.version(),
             Body::Hello(_)
             | Body::Join { .. }
             | Body::Accepted { .. }
@@ -244,6 +248,7 @@ impl Body {
             | Body::Dataset { .. }
             | Body::Disband
             | Body::Zone(_)
+            | Body::Location(_)
             | Body::SettingsDigest(_)
             | Body::Merge(_) => "meet",
             Body::Join { .. } | Body::SlotsTaken { .. } | Body::SlotsKept(_) => "join",

@@ -32,6 +32,9 @@ pub enum Event {
         /// What was wrong with the old primary, if the recording node saw it.
         reason: Option<String>,
         took_ms: u64,
+        /// Set if the role has moved to another region.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        regions: Option<RegionMove>,
     },
     Quarantine {
         node: String,
@@ -50,6 +53,12 @@ pub enum Event {
     Order(Author),
     /// A client has requested a change of parameters or users.
     Setting(Author),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegionMove {
+    pub from: String,
+    pub to: String,
 }
 
 /// A request, and the client that sent it.
@@ -93,6 +102,7 @@ impl fmt::Display for Event {
                 cause,
                 reason,
                 took_ms,
+                regions,
                 ..
             } => {
                 // A primary that steps down has been failing for a while, so this is not the length of an outage.
@@ -111,10 +121,15 @@ impl fmt::Display for Event {
                     (Cause::Planned, None) => "planned switchover",
                     (Cause::Shutdown, None) => "primary shutdown",
                 };
-                write!(
-                    f,
-                    "Failover from {from} to {to}, {bound}{took_ms} ms after {start}: {cause}"
-                )
+                match regions {
+                    Some(it) => write!(
+                        f,
+                        "Failover from {from} in region {} to {to} in region {}",
+                        it.from, it.to
+                    )?,
+                    None => write!(f, "Failover from {from} to {to}")?,
+                }
+                write!(f, ", {bound}{took_ms} ms after {start}: {cause}")
             }
             Event::Quarantine {
                 node,

@@ -18,6 +18,7 @@
 //!   bootstrap/      when a new node joins its peers, and when a new group accepts its first write
 //!   dataset.rs      which data a node holds, and what it must back up before a resync
 //!   history.rs      replication IDs
+//!   location.rs     regions and zones
 //!   switchover.rs   FAILOVER in a replication group
 //!   site/           a standby site: pairing, lag and planned switches
 //!   duplicates.rs   two processes with one node ID
@@ -39,6 +40,7 @@ pub mod history;
 pub mod id;
 mod id_generator;
 pub mod incident;
+pub mod location;
 pub mod machine;
 mod named_fields;
 pub mod nodes_conf;

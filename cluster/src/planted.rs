@@ -23,6 +23,8 @@ pub enum Bug {
     IgnoredStop,
     DistrustedFinalSnapshot,
     EndlessWait,
+    ShortGrant,
+    IgnoredRegionDelay,
 }
 
 /// The bug of all nodes in this process.

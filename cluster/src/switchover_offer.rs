@@ -26,7 +26,7 @@ const CONFIRMATION_MS: u64 = 500;
 pub enum SwitchoverRequest {
     /// Promote a replica. No write is lost unless the promotion is forced.
     Start {
-        /// `None` picks the replica with the highest offset.
+        /// `None` picks the replica with the highest offset, in the same region if possible.
         to: Option<NodeId>,
         timeout_ms: Option<u64>,
         /// Promote the replica at the deadline even if it is behind.
@@ -48,8 +48,8 @@ impl SwitchoverRequest {
 /// An input of [`SwitchoverOffer`].
 #[derive(Debug, Clone)]
 pub enum Event {
-    /// Time has passed. Lists the reachable, online replicas with their acknowledged offsets.
-    Tick(Vec<(NodeId, u64)>),
+    /// Time has passed. Lists the reachable, online replicas, the best successor first.
+    Tick(Vec<NodeId>),
     /// A client of this node has sent a request.
     Request(SwitchoverRequest),
     /// A replica has forwarded SENTINEL FAILOVER.
@@ -165,7 +165,7 @@ impl SwitchoverOffer {
     fn tick(
         &mut self,
         (id, shard): (ShardId, &Shard),
-        replicas: &[(NodeId, u64)],
+        replicas: &[NodeId],
         now: Now,
     ) -> Vec<Effect> {
         let has_timed_out = |attempt: &mut Attempt| {
@@ -185,11 +185,8 @@ impl SwitchoverOffer {
             attempt.tried.extend(attempt.to.take());
         }
         if attempt.to.is_none() {
-            let untried = replicas
-                .iter()
-                .filter(|(node, _)| !attempt.tried.contains(node));
-            let best = untried.max_by_key(|&&(node, offset)| (offset, node));
-            attempt.to = best.map(|&(node, _)| node);
+            let is_untried = |node: &NodeId| !attempt.tried.contains(node);
+            attempt.to = replicas.iter().copied().find(is_untried);
             (attempt.chosen_at, attempt.offered_at) = (now.ms, None);
         }
         let Some(to) = attempt.to else {

@@ -80,6 +80,8 @@ features! {
     SearchLanguages: 16, true;
     /// The message that reports restarts and clean stops, and the primary's records of stale replicas.
     Standing: 17, false;
+    /// Regions: their announcement, the move of a primary to its home, and leases of other lengths.
+    Regions: 18, true;
 }
 
 impl ClusterVersion {

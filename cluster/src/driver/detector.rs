@@ -1,6 +1,6 @@
 //! Runs [`Failover`], and refreshes the state of the dataset before every decision that depends on it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::dataset::{Dataset, LoadedSnapshot, Observation, Provenance};
@@ -34,6 +34,7 @@ impl NodeView {
                 leader: machine.leader(),
                 is_current: machine.is_current(),
                 pending_demotions: machine.local().pending_demotions(),
+                pending_lease_limit_ms: machine.local().pending_lease_limit_ms(),
             },
         }
     }
@@ -75,7 +76,8 @@ pub trait DataSource {
 pub struct DetectorDriver {
     /// Replaced when the node gets a new ID.
     member: Option<Box<Member>>,
-    silent: BTreeSet<NodeId>,
+    /// The peers whose verdict is not `Reachable`.
+    silent: BTreeMap<NodeId, Verdict>,
 }
 
 #[derive(Debug)]
@@ -101,7 +103,7 @@ impl DetectorDriver {
     }
 
     pub fn is_silent(&self, node: NodeId) -> bool {
-        self.silent.contains(&node)
+        self.silent.contains_key(&node)
     }
 
     /// Inputs before the first view are ignored.
@@ -163,12 +165,16 @@ impl DetectorDriver {
             more => effects.extend(more.unwrap_or_default()),
         }
         if effects.iter().any(|it| matches!(it, Effect::Verdicts(_))) {
-            let mut peers = member.failover.peers();
-            peers.retain(|_, peer| peer.verdict != Verdict::Reachable);
-            let before = std::mem::replace(&mut self.silent, peers.into_keys().collect());
-            for &node in before.symmetric_difference(&self.silent) {
-                let is_silent = self.is_silent(node);
-                effects.push(Effect::Reachability { node, is_silent });
+            let peers = member.failover.peers().into_iter();
+            let verdicts = peers.map(|(node, peer)| (node, peer.verdict));
+            let silent = verdicts.filter(|&(_, verdict)| verdict != Verdict::Reachable);
+            let before = std::mem::replace(&mut self.silent, silent.collect());
+            for &node in BTreeSet::from_iter(before.keys().chain(self.silent.keys())) {
+                let verdict = self.silent.get(&node);
+                if verdict != before.get(&node) {
+                    let verdict = verdict.copied().unwrap_or(Verdict::Reachable);
+                    effects.push(Effect::Reachability { node, verdict });
+                }
             }
         }
         effects

@@ -10,6 +10,7 @@
 mod detector;
 mod role;
 
+use std::cmp::Reverse;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -85,6 +86,7 @@ pub enum Note {
     SwitchoverAborted(&'static str),
     SwitchoverForced,
     Removing(NodeId),
+    TransferringLeadership(NodeId),
 }
 
 #[derive(Debug, Default)]
@@ -224,8 +226,14 @@ impl Step<'_> {
             Effect::Retained(node, revision) => self.forward(Event::Retained(node, revision)),
             Effect::PrimaryDrained(node) => self.forward(Event::PrimaryDrained(node)),
             Effect::Synced(lineage) => self.forward(Event::Synced(lineage)),
-            Effect::Reachability { node, is_silent } => {
-                self.forward(Event::Reachability { node, is_silent })
+            Effect::Reachability { node, verdict } => {
+                self.forward(Event::Reachability { node, verdict })
+            }
+            Effect::Allowance(allowance_ms) => self.forward(Event::Allowance(allowance_ms)),
+            Effect::KeepLeadership => self.forward(Event::KeepLeadership),
+            Effect::TransferLeadership(node) => {
+                self.log(Note::TransferringLeadership(node));
+                self.forward(Event::TransferLeadership(node));
             }
             // The failure detector may not know yet that the node has been demoted.
             Effect::AcceptData if self.machine.topology().is_primary(self.myself()) => {
@@ -267,7 +275,12 @@ impl Step<'_> {
 
     fn tick_switchover(&mut self) {
         if self.driver.is_switching() {
-            self.switchover(switchover_offer::Event::Tick(self.host.online_replicas()));
+            let mut replicas = self.host.online_replicas();
+            replicas.sort_by_key(|&(node, offset)| {
+                Reverse((self.machine.is_neighbour(node), offset, node))
+            });
+            let replicas = replicas.into_iter().map(|(node, _)| node).collect();
+            self.switchover(switchover_offer::Event::Tick(replicas));
         }
     }
 

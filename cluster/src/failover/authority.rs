@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::restart::Restart;
 use super::{
-    Claim, DataState, Detector, Effect, FailoverHistory, Grants, Health, LEASE_MS, LocalView,
-    Position, Stage,
+    Claim, DataState, Detector, Effect, FailoverHistory, Grants, Health, LEASE_MAX_MS, LEASE_MS,
+    LocalView, Position, Stage,
 };
 use crate::id::{NodeId, ShardId};
 use crate::switches::{Rule, test_disables};
@@ -79,7 +79,9 @@ struct PrimaryState {
     cycle_before: u64,
     /// Number and send time of the recent ping cycles that claimed the lease.
     cycles: VecDeque<(u64, u64)>,
-    /// For each voter, the send time of the latest ping that it granted.
+    /// The send time of the last of them, or 0.
+    claimed_at: u64,
+    /// For each voter, when its grants end on this node's clock.
     granted: BTreeMap<NodeId, u64>,
     /// Whether it has been allowed to serve at some point.
     has_served: bool,
@@ -102,6 +104,7 @@ impl PrimaryState {
             started_at: now,
             cycle_before,
             cycles: VecDeque::new(),
+            claimed_at: 0,
             granted: BTreeMap::new(),
             has_served: false,
             is_accepted: false,
@@ -198,6 +201,11 @@ impl Lease {
         };
         state.serves_alone = serves_alone;
         let previous = std::mem::replace(&mut state.blocked_by, blocked_by);
+        if blocked_by.is_some() {
+            // A ping without a claim releases the grants, so the voters may give them to a successor before they end.
+            state.granted.clear();
+            state.cycles.clear();
+        }
         self.warn_if_waiting(now, local);
         own_shard != before || previous.is_some() != blocked_by.is_some()
     }
@@ -347,21 +355,27 @@ impl Lease {
         if let Some(state) = &mut self.state
             && state.blocked_by.is_none()
         {
+            state.claimed_at = now;
             state.cycles.push_back((number, now));
             let surplus = state.cycles.len().saturating_sub(CYCLES_MAX);
             state.cycles.drain(..surplus);
         }
     }
 
-    /// Records that a voter granted the claim in ping cycle `number`.
-    pub(super) fn record_grant(&mut self, voter: NodeId, number: u64) {
+    /// Returns when this primary last claimed its lease, or 0 if it has not.
+    pub(super) fn claimed_at(&self) -> u64 {
+        self.state.as_ref().map_or(0, |state| state.claimed_at)
+    }
+
+    /// Records that a voter granted the claim in ping cycle `number`, for `length_ms`.
+    pub(super) fn record_grant(&mut self, voter: NodeId, number: u64, length_ms: u64) {
         let Some(state) = &mut self.state else {
             return;
         };
         let cycle = state.cycles.iter().find(|&&(cycle, _)| cycle == number);
         if let Some(&(_, sent_at)) = cycle {
             let granted = state.granted.entry(voter).or_default();
-            *granted = sent_at.max(*granted);
+            *granted = (sent_at + length_ms).max(*granted);
         }
     }
 
@@ -420,14 +434,14 @@ impl Lease {
                 false => Authority::Denied(Reason::Unconfirmed),
             };
         }
-        let granted_at = |voter: NodeId| state.granted.get(&voter).copied();
+        let granted_until = |voter: NodeId| state.granted.get(&voter).copied();
         let until = match test_disables(Rule::LeasesNeedMajorities) {
-            true => log_view.voter_sets.all().filter_map(granted_at).max(),
-            false => log_view.voter_sets.quorum_time(granted_at),
+            true => log_view.voter_sets.all().filter_map(granted_until).max(),
+            false => log_view.voter_sets.quorum_time(granted_until),
         };
         let until = match (until, test_disables(Rule::LeasesExpire)) {
             (Some(_), true) => u64::MAX,
-            (until, _) => until.map_or(0, |sent_at| sent_at + LEASE_MS),
+            (until, _) => until.unwrap_or(0),
         };
         // Do not start serving while a lease from a previous voter set may be valid.
         let is_settled = grants.is_settled(now) || self.authority.is_valid(now);
@@ -478,7 +492,7 @@ impl Lease {
             "only the primary that the log names holds a lease"
         );
         assert!(
-            until <= now + LEASE_MS
+            until <= now + LEASE_MAX_MS
                 || local.is_in_every_quorum()
                 || test_disables(Rule::LeasesExpire),
             "a primary that others can replace holds its lease for a bounded time"

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Failover, Impairment, Stage, Status};
+use crate::health::HomeWait;
 use crate::id::{NodeId, ShardId};
 use crate::switches::{Rule, test_disables};
 use crate::topology::{AckMode, Shard};
@@ -31,6 +32,8 @@ pub struct Availability {
     pub lacks_data: bool,
     /// Whether a primary of this site has found that the standby could not take over.
     pub has_unfit_standby: bool,
+    /// Set on a primary outside the home region.
+    pub home_wait: Option<HomeWait>,
 }
 
 /// The state behind [`Availability`].
@@ -74,6 +77,7 @@ impl Failover {
                 && self.in_sync.lacks_min_insync(),
             lacks_data: !self.local.data().is_some_and(|data| data.is_complete),
             has_unfit_standby: self.knows_of_unfit_standby(),
+            home_wait: self.home.wait(),
         }
     }
 
@@ -158,6 +162,11 @@ impl Failover {
                 && self.fresh_report(primary, now).is_some()
         };
         Some(match (self.detector.verdict(primary), shard.ack_mode) {
+            (Verdict::Failed, _)
+                if self.is_wait_limited(shard) && self.awaits_other_region(primary, now) =>
+            {
+                "no node in the primary's region can take over; another region does by itself after cluster-region-failover-delay"
+            }
             (Verdict::Failed, _) if self.is_wait_limited(shard) => {
                 "an absent member may have more data; a replica takes over by itself after cluster-return-timeout"
             }

@@ -250,7 +250,7 @@ impl Failover {
         }
     }
 
-    fn has_lost_data(&self, node: NodeId) -> bool {
+    pub(super) fn has_lost_data(&self, node: NodeId) -> bool {
         self.reported_data(node)
             .is_some_and(|data| !data.is_complete)
     }
@@ -376,6 +376,10 @@ impl Failover {
         if has_failed && !self.has_outlived_primary(candidate, last_seen_at) {
             return;
         }
+        // After a partial cut, another voter can have heard from the primary much later than this leader.
+        if self.waits_for_region(primary, candidate, last_seen_at, now) {
+            return;
+        }
         assert!(
             (fence.primary, fence.epoch) == (primary, shard_state.epoch)
                 && now < started_at + ATTEMPT_MS,
@@ -467,7 +471,7 @@ impl Failover {
                 .then_some((node, data))
         });
         let eligible = Vec::from_iter(reports);
-        let &(node, data) = eligible.iter().min_by_key(|&&(node, data)| {
+        let rank = |&(node, data): &(NodeId, DataState)| {
             let is_impaired = self.status_of(node, now).impairment.is_some();
             let Position { epoch, offset } = data.position;
             let rank = match shard.ack_mode {
@@ -476,8 +480,20 @@ impl Failover {
                 AckMode::Durable => (data.is_fit() && !is_impaired, 0, offset),
                 AckMode::Async => (data.is_complete, epoch, offset),
             };
-            (Reverse(rank), is_impaired, data.priority, node)
-        })?;
+            let remoteness = self.local.remoteness(primary, node);
+            (Reverse(rank), is_impaired, remoteness, data.priority, node)
+        };
+        let best = eligible.iter().copied().min_by_key(rank)?;
+        let neighbours = (eligible.iter().copied())
+            .filter(|&it| self.is_preferred_neighbour(shard, it, best.1, now));
+        let (node, data) = if self.local.are_neighbours(primary, best.0) {
+            best
+        } else {
+            neighbours.min_by_key(rank).unwrap_or(best)
+        };
+        if self.waits_for_region(primary, node, self.detector.reported_at(primary), now) {
+            return None;
+        }
         // A restarted primary that has more data resumes as soon as it has compared offsets.
         let primary_is_ahead = shard.ack_mode == AckMode::Async
             && self.is_not_serving(primary, now)
@@ -557,5 +573,6 @@ impl Failover {
     }
 }
 
-// A promise must outlast its attempt, and an attempt must outlast a grant.
+// A promise must outlast its attempt. An attempt outlasts a grant too, except between regions, where a later attempt
+// finds the grant expired.
 const _: () = assert!(ATTEMPT_MS * 11 < PROMISE_MS * 10 && VOTER_LEASE_MS < ATTEMPT_MS);

@@ -8,6 +8,7 @@ use super::{
 };
 use crate::dataset::{Lineage, LoadedSnapshot};
 use crate::id::{NodeId, ShardId};
+use crate::location::Location;
 use crate::refusal::Refusal;
 use crate::topology::Change;
 use crate::version::ClusterVersion;
@@ -63,8 +64,10 @@ pub enum Event {
     Configure(Settings),
     /// An operator has set `ack-mode`, possibly to the value that it had. Follows [`Event::Configure`].
     AckModeSet,
-    /// The `availability-zone` of a node, possibly of this one.
-    Zone(NodeId, String),
+    /// The region and zone of a node, possibly of this one.
+    Location(NodeId, Location),
+    /// This node's `cluster-home-region`, which may be empty. A cluster-wide value overrides it.
+    HomeRegion(String),
     /// CLUSTER FAILOVER; results in [`Effect::Reply`].
     RequestSwitchover {
         client: u64,
@@ -156,11 +159,17 @@ pub enum Effect {
     AcceptData,
     /// The origin of the node's data has changed and must be persisted.
     Synced(Lineage),
-    /// Follows [`Effect::Verdicts`] for a peer that has become, or stopped being, unreachable.
+    /// Follows [`Effect::Verdicts`] for each peer whose verdict has changed, or that is no longer a member.
     Reachability {
         node: NodeId,
-        is_silent: bool,
+        verdict: Verdict,
     },
+    /// Timeouts must now add this many milliseconds for the round trip to the most distant peer.
+    Allowance(u64),
+    /// Make this voter the Raft leader, because it reaches members that this node cannot.
+    TransferLeadership(NodeId),
+    /// This voter reaches both sides of a cut, so for a while it must not give up Raft leadership just to move a vote.
+    KeepLeadership,
     /// A voter has passed on the `availability-zone` of these members.
     Zones(Vec<(NodeId, String)>),
     /// Reply to a client's CLUSTER FAILOVER.

@@ -1,14 +1,16 @@
 //! The leases that a voter has granted. A primary sends a *claim* (a lease request) with each ping, and may serve only
 //! while a quorum has granted it.
 //!
-//! Grants are not persisted, so a restarted voter waits one grant period before it grants a lease.
+//! Grants are not persisted, so a restarted voter waits for the longest possible grant before it grants a lease.
 //!
 //! A *fence* is a voter's promise not to renew a primary's lease, given once that lease has expired.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Claim, Failover, LEASE_MS, Message, Pong, SeqNo, VOTER_LEASE_MS, VoterSets};
+use super::lease_length::with_drift;
+use super::{Claim, Failover, LEASE_MAX_MS, LEASE_MS, LogView, Message, Pong, SeqNo, VoterSets};
 use crate::id::{NodeId, ShardId};
+use crate::planted::Bug;
 use crate::switches::{Rule, test_disables};
 use crate::topology::Role;
 
@@ -29,10 +31,12 @@ struct PendingClaim {
 /// A voter's active grants and pending claims.
 #[derive(Debug)]
 pub(super) struct Grants {
-    /// When all grants from before the restart have expired.
-    startup_wait_until: u64,
-    /// When all grants by previous voter sets have expired.
-    settled_from: u64,
+    started_at: u64,
+    /// The longest grant that this node can have given before its restart. `None` until it has seen its log.
+    limit_at_start_ms: Option<u64>,
+    voters_changed_at: u64,
+    /// The longest grant that a previous voter set can have given.
+    limit_at_change_ms: u64,
     voter_sets: VoterSets,
     grants: BTreeMap<ShardId, Grant>,
     /// The shards that were granted to each node and that it has not released. Another node may hold them by now.
@@ -44,8 +48,10 @@ pub(super) struct Grants {
 impl Grants {
     pub(super) fn new(now: u64) -> Grants {
         Grants {
-            startup_wait_until: now + VOTER_LEASE_MS,
-            settled_from: now + VOTER_LEASE_MS,
+            started_at: now,
+            limit_at_start_ms: None,
+            voters_changed_at: now,
+            limit_at_change_ms: LEASE_MS,
             voter_sets: VoterSets::default(),
             grants: BTreeMap::new(),
             shards_of: BTreeMap::new(),
@@ -53,29 +59,52 @@ impl Grants {
         }
     }
 
-    pub(super) fn update_voters(&mut self, voter_sets: &VoterSets, now: u64) {
-        if self.voter_sets != *voter_sets {
-            self.voter_sets = voter_sets.clone();
-            self.settled_from = now + VOTER_LEASE_MS;
+    pub(super) fn update_log(&mut self, log_view: &LogView, now: u64) {
+        let limit_ms = log_view.pending_lease_limit_ms.unwrap_or(LEASE_MS);
+        let limit_ms = limit_ms.clamp(LEASE_MS, LEASE_MAX_MS);
+        self.limit_at_start_ms.get_or_insert(limit_ms);
+        if self.voter_sets != log_view.voter_sets {
+            self.voter_sets = log_view.voter_sets.clone();
+            self.voters_changed_at = now;
+            // The limit of another log, as after a merge, can be lower than that of a grant which is still valid.
+            self.limit_at_change_ms = self.limit_at_change_ms.max(limit_ms);
         }
+    }
+
+    /// Returns when all grants from before the restart have expired.
+    fn startup_wait_until(&self) -> u64 {
+        self.started_at + with_drift(self.limit_at_start_ms.unwrap_or(LEASE_MAX_MS))
     }
 
     /// Returns whether every valid lease was granted by the current voters.
     pub(super) fn is_settled(&self, now: u64) -> bool {
-        now >= self.settled_from
+        now >= self.voters_changed_at + with_drift(self.limit_at_change_ms)
     }
 
     /// Extends the lease of `holder` unless another node may hold it. Returns whether it was extended.
-    pub(super) fn extend(&mut self, shard: ShardId, holder: NodeId, now: u64) -> bool {
+    pub(super) fn extend(
+        &mut self,
+        shard: ShardId,
+        holder: NodeId,
+        length_ms: u64,
+        now: u64,
+    ) -> bool {
         let is_taken = |grant: &Grant| {
             grant.holder != holder && now < grant.until && !test_disables(Rule::LeasesAreExclusive)
         };
         let is_starting =
-            now < self.startup_wait_until && !test_disables(Rule::RestartsDelayGrants);
+            now < self.startup_wait_until() && !test_disables(Rule::RestartsDelayGrants);
         if is_starting || self.grants.get(&shard).is_some_and(is_taken) {
             return false;
         }
-        let until = now + VOTER_LEASE_MS;
+        let remembered_ms = if Bug::ShortGrant.is_planted() {
+            LEASE_MS
+        } else {
+            length_ms
+        };
+        // The holder may still rely on an earlier and longer grant.
+        let earlier = self.grants.get(&shard).filter(|it| it.holder == holder);
+        let until = (now + with_drift(remembered_ms)).max(earlier.map_or(0, |it| it.until));
         let before = self.grants.insert(shard, Grant { holder, until });
         assert!(
             before.is_none_or(|it| it.holder == holder || it.until <= now)
@@ -97,7 +126,7 @@ impl Grants {
     pub(super) fn has_expired(&self, holder: NodeId, now: u64) -> bool {
         let is_held = |grant: &Grant| now < grant.until;
         let is_starting =
-            now < self.startup_wait_until && !test_disables(Rule::RestartsDelayGrants);
+            now < self.startup_wait_until() && !test_disables(Rule::RestartsDelayGrants);
         (!is_starting && !self.held_by(holder).any(is_held))
             || test_disables(Rule::FencesOutlastLeases)
     }
@@ -105,7 +134,7 @@ impl Grants {
     /// Returns when [`Grants::has_expired`] becomes true if nothing else changes.
     pub(super) fn expires_at(&self, holder: NodeId) -> Option<u64> {
         let until = self.held_by(holder).map(|grant| grant.until).max()?;
-        Some(until.max(self.startup_wait_until))
+        Some(until.max(self.startup_wait_until()))
     }
 
     /// Drops the grants to `holder` for all shards except `kept`.
@@ -130,38 +159,38 @@ impl Grants {
 }
 
 impl Failover {
-    /// Handles the claim in a node's latest ping. Returns whether it was granted.
+    /// Handles the claim in a node's latest ping. Returns the length of the grant, if there is one.
     pub(super) fn on_claim(
         &mut self,
         from: NodeId,
         seq: SeqNo,
         claim: Option<Claim>,
         now: u64,
-    ) -> bool {
+    ) -> Option<u64> {
         let shard = claim.as_ref().map(|claim| claim.shard);
         let is_primary = self.local.shard_of_primary(from).is_some();
         self.detector
             .record_claim(from, is_primary, shard.is_some(), now);
         self.grants.release(from, shard);
-        claim.is_some_and(|claim| self.grant_or_queue(from, seq, claim, now))
+        self.grant_or_queue(from, seq, claim?, now)
     }
 
-    /// Grants a claim and returns true, or queues it until it can be granted or a newer one arrives.
+    /// Grants a claim and returns the length, or queues it until it can be granted or a newer one arrives.
     pub(super) fn grant_or_queue(
         &mut self,
         holder: NodeId,
         seq: SeqNo,
         claim: Claim,
         now: u64,
-    ) -> bool {
-        let is_extended = self.try_grant(holder, &claim, now);
+    ) -> Option<u64> {
+        let granted_ms = self.try_grant(holder, &claim, now);
         let at = now;
         let pending = PendingClaim { seq, claim, at };
-        match is_extended {
-            true => self.grants.pending.remove(&holder),
-            false => self.grants.pending.insert(holder, pending),
+        match granted_ms {
+            Some(_) => self.grants.pending.remove(&holder),
+            None => self.grants.pending.insert(holder, pending),
         };
-        is_extended
+        granted_ms
     }
 
     /// Retries pending claims. A lease runs from when it was claimed, so a late grant is as safe as a delayed pong.
@@ -170,26 +199,23 @@ impl Failover {
             if now >= pending.at + LEASE_MS {
                 continue;
             }
-            if !self.try_grant(holder, &pending.claim, now) {
+            let Some(granted_ms) = self.try_grant(holder, &pending.claim, now) else {
                 self.grants.pending.insert(holder, pending);
-            } else if holder == self.local.id() {
-                self.lease.record_grant(holder, pending.seq.number);
+                continue;
+            };
+            if holder == self.local.id() {
+                self.lease
+                    .record_grant(holder, pending.seq.number, granted_ms);
             } else {
-                let pong = Pong {
-                    ping_seq: pending.seq,
-                    is_lease_granted: true,
-                    report: self.report(),
-                };
+                let pong = Pong::new(pending.seq, Some(granted_ms), self.report());
                 self.local.send(holder, Message::Pong(pong));
             }
         }
     }
 
-    /// Extends the lease if this node is a voter and the claim is valid. Returns whether it was extended.
-    pub(super) fn try_grant(&mut self, holder: NodeId, claim: &Claim, now: u64) -> bool {
-        let Some(log_view) = self.local.log() else {
-            return false;
-        };
+    /// Extends the lease if this node is a voter and the claim is valid. Returns the length of the grant.
+    pub(super) fn try_grant(&mut self, holder: NodeId, claim: &Claim, now: u64) -> Option<u64> {
+        let log_view = self.local.log()?;
         let voter_sets = &log_view.voter_sets;
         let is_primary = log_view.topology.role(holder) == Some(Role::Primary(claim.shard));
         let epoch = self.local.shard(claim.shard).map_or(0, |shard| shard.epoch);
@@ -204,10 +230,12 @@ impl Failover {
             && !may_be_demoted
             && !self.detector.suspects_node(holder)
             && !self.fences.is_fenced(holder, epoch, now);
-        let is_granted = is_possible && self.grants.extend(claim.shard, holder, now);
+        let length_ms = self.grant_length_ms(holder);
+        let is_granted = is_possible && self.grants.extend(claim.shard, holder, length_ms, now);
         if is_granted {
             assert!(
-                self.grants.expires_at(holder) > Some(now + LEASE_MS),
+                self.grants.expires_at(holder) > Some(now + length_ms)
+                    || Bug::ShortGrant.is_planted(),
                 "a voter remembers a grant for longer than the primary relies on it"
             );
             assert_eq!(
@@ -216,6 +244,6 @@ impl Failover {
                 "a voter grants a lease only to the primary in its log"
             );
         }
-        is_granted
+        is_granted.then_some(length_ms)
     }
 }

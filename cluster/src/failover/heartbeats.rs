@@ -13,14 +13,16 @@ impl Failover {
         self.local.start_cycle();
         let seq = self.local.seq();
         self.pinged_at = now.ms;
+        self.measure_round_trips(seq.number, now.ms);
         let claim = self.lease.claim(&self.local, &self.history);
         let claimed = claim.as_ref().map(|claim| claim.shard);
         self.grants.release(self.local.id(), claimed);
         self.lease.record_cycle(now.ms, &self.local);
         if let Some(claim) = claim.clone()
-            && self.grant_or_queue(self.local.id(), seq, claim, now.ms)
+            && let Some(granted_ms) = self.grant_or_queue(self.local.id(), seq, claim, now.ms)
         {
-            self.lease.record_grant(self.local.id(), seq.number);
+            self.lease
+                .record_grant(self.local.id(), seq.number, granted_ms);
         }
         let ping = Ping {
             report: self.report(),
@@ -34,6 +36,18 @@ impl Failover {
                 continue;
             }
             self.send_heartbeat(to, Message::Ping(ping.clone()));
+        }
+    }
+
+    fn measure_round_trips(&mut self, cycle: u64, now: u64) {
+        if !self.local.has_regions() {
+            return;
+        }
+        self.detector.time_cycle(cycle, now);
+        let allowance_ms = self.detector.longest_allowance_ms();
+        if allowance_ms != self.allowance_ms {
+            self.allowance_ms = allowance_ms;
+            self.local.emit(super::Effect::Allowance(allowance_ms));
         }
     }
 
@@ -71,6 +85,7 @@ impl Failover {
             }
             Message::GossipRequest(since) => self.on_gossip_request(from, since, now.ms),
             Message::Gossip(gossip) => self.on_gossip(from, gossip, now),
+            Message::MoveHome(request) => self.on_move_home(from, request, now.ms),
             Message::StepDown(request) => self.accept_step_down(from, request, now.ms),
             Message::Switchover(switchover) => self.on_switchover_message(from, switchover, now.ms),
         }
@@ -87,15 +102,15 @@ impl Failover {
         let seq = ping.report.seq;
         let is_latest = self.detector.record_ping(from, ping.report, now.ms);
         let is_claiming = is_latest && ping.claim.is_some();
-        let is_extended = is_latest && self.on_claim(from, seq, ping.claim, now.ms);
+        let granted_ms = if is_latest {
+            self.on_claim(from, seq, ping.claim, now.ms)
+        } else {
+            None
+        };
         if is_claiming && self.detector.has_resumed(from) {
             self.standings.record_resumption(from, seq.incarnation);
         }
-        let pong = Pong {
-            ping_seq: seq,
-            is_lease_granted: is_extended,
-            report: self.report(),
-        };
+        let pong = Pong::new(seq, granted_ms, self.report());
         self.send_heartbeat(from, Message::Pong(pong));
     }
 
@@ -105,10 +120,10 @@ impl Failover {
             return;
         }
         self.needs_failover_check |= self.decisions.has_active_failover();
-        let cycle = pong.ping_seq.number;
+        let (cycle, granted_ms) = (pong.ping_seq.number, pong.granted_ms());
         self.detector.record_pong(from, cycle, pong.report, now);
-        if pong.is_lease_granted {
-            self.lease.record_grant(from, cycle);
+        if let Some(granted_ms) = granted_ms {
+            self.lease.record_grant(from, cycle, granted_ms);
         }
     }
 }

@@ -21,7 +21,7 @@
 //! - A restarted primary has forgotten its proposals. It waits for all replicas until its log is known to be current
 //!   and a new proposal has been committed, which invalidates the earlier ones.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::availability::Monitor;
@@ -32,6 +32,7 @@ use super::{Detector, Effect, LocalView, Message, Stage};
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::switches::{Rule, test_disables};
 use crate::topology::{AckMode, Change, InSync, Role, Shard, Topology};
+use crate::view::Verdict;
 
 /// Maximum lag in bytes at which a replica may start to join the in-sync set, since writes then wait for it.
 const JOIN_LAG_MAX: u64 = 1 << 20;
@@ -99,6 +100,8 @@ struct ShardSyncState {
     /// The last replica whose attempt to join has failed. The next one in order gets the next turn.
     failed_last: Option<NodeId>,
     sampled_at: u64,
+    /// The primary's offsets for as long as an acknowledgement can be under way, oldest first.
+    in_flight: VecDeque<LagSample>,
 }
 
 /// The primary's offset at time `at`. A replica lags if it does not reach it within `isr-timeout`.
@@ -320,18 +323,20 @@ impl InSyncTracker {
             return;
         };
         let is_reachable = |replica| !detector.suspects_node(replica);
+        let mode = self.mode(shard);
+        let Some(state) = &mut self.state else {
+            return;
+        };
+        let allowance_ms = detector.longest_allowance_ms();
+        let expected = state.expected_offset(progress.offset, allowance_ms / 2, now);
         let members = topology.replicas(id).map(|(replica, _)| replica);
         let candidates = members.filter(|&replica| {
             shard.ack_mode == AckMode::Durable
                 && !shard.in_sync.contains(&replica)
                 && is_reachable(replica)
-                && keeps_up(progress, replica)
+                && keeps_up(progress, replica, expected)
         });
-        let timeout_ms = local.settings().isr_timeout_ms;
-        let mode = self.mode(shard);
-        let Some(state) = &mut self.state else {
-            return;
-        };
+        let timeout_ms = local.settings().isr_timeout_ms.saturating_add(allowance_ms);
         let has_left = |node: &NodeId| topology.role(*node) != Some(Role::Replica(id));
         state
             .joining
@@ -339,8 +344,8 @@ impl InSyncTracker {
         // The log refuses a set that names a removed replica, and writes wait for that replica until another set is committed.
         let is_refused =
             (state.proposed.iter()).any(|proposal| proposal.replicas.iter().any(has_left));
-        state.record_progress(progress, is_reachable, now);
-        state.advance_joining(progress, candidates, monitor, now, local);
+        state.record_progress(progress, detector, now);
+        state.advance_joining(progress, candidates, monitor, (now, timeout_ms), local);
         let mut replicas = state.desired_set(mode, progress, timeout_ms, now);
         let is_short = mode == AckMode::Durable && replicas.len() + 1 < local.settings().min_insync;
         let lagging = shard.in_sync.difference(&replicas).filter(|_| is_short);
@@ -385,6 +390,7 @@ impl ShardSyncState {
             readmission: Readmission::default(),
             failed_last: None,
             sampled_at: now,
+            in_flight: VecDeque::new(),
         }
     }
 
@@ -440,13 +446,20 @@ impl ShardSyncState {
         proposal.replicas.extend(&update.replicas);
     }
 
+    /// Returns the offset that the primary had `transit_ms` ago. A distant replica cannot have acknowledged more, however
+    /// well it keeps up.
+    fn expected_offset(&mut self, offset: u64, transit_ms: u64, now: u64) -> u64 {
+        self.in_flight.push_back(LagSample { offset, at: now });
+        let is_overdue = |sample: &mut LagSample| sample.at + transit_ms <= now;
+        while self.in_flight.len() > 1 && self.in_flight.pop_front_if(is_overdue).is_some() {}
+        self.in_flight
+            .front()
+            .map_or(offset, |it| it.offset.min(offset))
+    }
+
     /// Updates the offset that each replica must reach next. Unreachable replicas count as making no progress.
-    fn record_progress(
-        &mut self,
-        progress: &ReplicationProgress,
-        is_reachable: impl Fn(NodeId) -> bool,
-        now: u64,
-    ) {
+    fn record_progress(&mut self, progress: &ReplicationProgress, detector: &Detector, now: u64) {
+        let is_reachable = |replica| !detector.suspects_node(replica);
         let elapsed = now.saturating_sub(self.sampled_at);
         self.sampled_at = now;
         let stall_ms = if elapsed > STALL_MS { elapsed } else { 0 };
@@ -459,7 +472,15 @@ impl ShardSyncState {
                 offset: progress.offset,
                 at: now,
             };
-            let sample = self.lag_samples.entry(replica).or_insert(reached);
+            // A new primary need not wait for a replica that failed long ago, as in the loss of a region.
+            let first = match detector.verdict(replica) {
+                Verdict::Failed => LagSample {
+                    at: detector.verdict_at(replica),
+                    ..reached
+                },
+                Verdict::Reachable | Verdict::Suspected => reached,
+            };
+            let sample = self.lag_samples.entry(replica).or_insert(first);
             sample.at = (sample.at + stall_ms).min(now);
             // The stream of a primary that replicates from elsewhere can become shorter, by a rewind or a full resync.
             sample.offset = sample.offset.min(progress.offset);
@@ -504,11 +525,10 @@ impl ShardSyncState {
         progress: &ReplicationProgress,
         candidates: impl Iterator<Item = NodeId>,
         monitor: &Monitor,
-        now: u64,
+        (now, timeout_ms): (u64, u64),
         local: &mut LocalView,
     ) {
         let is_proposed = self.proposed.is_some();
-        let timeout_ms = local.settings().isr_timeout_ms;
         // While writes are refused, an attempt stalls no writer. Even an impaired replica may still confirm writes, for
         // example if only its snapshots fail.
         let is_needed =
@@ -564,9 +584,9 @@ impl ShardSyncState {
     }
 }
 
-/// Returns whether a replica is close enough for writes to wait for it.
-fn keeps_up(progress: &ReplicationProgress, replica: NodeId) -> bool {
+/// Returns whether a replica is close enough to the `expected` offset for writes to wait for it.
+fn keeps_up(progress: &ReplicationProgress, replica: NodeId, expected: u64) -> bool {
     let acked = progress.replicas.get(&replica);
-    acked.is_some_and(|acked| acked.saturating_add(JOIN_LAG_MAX) >= progress.offset)
+    acked.is_some_and(|acked| acked.saturating_add(JOIN_LAG_MAX) >= expected)
         && !progress.excludes(replica)
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::locations::Locations;
 use super::{DataState, Effect, LogView, Message, SeqNo, Settings, ShardSize, Stage, Step};
 use crate::id::{NodeId, ShardId};
 use crate::topology::{AckMode, Change, Role, Shard, Topology};
@@ -16,6 +17,7 @@ pub(super) struct LocalView {
     data: Option<DataState>,
     /// Sequence number of the last ping cycle.
     seq: SeqNo,
+    pub(super) locations: Locations,
     effects: Vec<Effect>,
 }
 
@@ -30,6 +32,7 @@ impl LocalView {
                 incarnation,
                 number: 0,
             },
+            locations: Locations::default(),
             effects: Vec::new(),
         }
     }

@@ -5,7 +5,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    FailoverRecord, Fence, Fenced, Gossip, Impairment, Standing, StepDown, SwitchoverMessage,
+    FailoverRecord, Fence, Fenced, Gossip, Impairment, LEASE_MAX_MS, LEASE_MS, MoveHome, Standing,
+    StepDown, SwitchoverMessage,
 };
 use crate::id::{NodeId, ShardId};
 use crate::version::Feature;
@@ -112,6 +113,26 @@ pub struct Pong {
     /// The claim was granted.
     pub is_lease_granted: bool,
     pub report: Report,
+    /// The length of the grant, unless it is [`LEASE_MS`]. Earlier releases cannot decode it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease_ms: Option<u64>,
+}
+
+impl Pong {
+    /// `granted_ms` is the length of the grant, if there is one.
+    pub(super) fn new(ping_seq: SeqNo, granted_ms: Option<u64>, report: Report) -> Pong {
+        Pong {
+            ping_seq,
+            is_lease_granted: granted_ms.is_some(),
+            report,
+            lease_ms: granted_ms.filter(|&it| it != LEASE_MS),
+        }
+    }
+
+    pub(super) fn granted_ms(&self) -> Option<u64> {
+        let length_ms = self.lease_ms.unwrap_or(LEASE_MS).min(LEASE_MAX_MS);
+        self.is_lease_granted.then_some(length_ms)
+    }
 }
 
 /// The sender's health, sent before each heartbeat unless it is the default. It is separate from [`Report`] because
@@ -152,12 +173,15 @@ pub enum Message {
     GossipRequest(Option<SeqNo>),
     Gossip(Gossip),
     Standing(#[serde(with = "crate::named_fields")] Standing),
+    MoveHome(#[serde(with = "crate::named_fields")] MoveHome),
 }
 
 impl Message {
     /// Returns the feature that the receiver must support.
     pub fn feature(&self) -> Feature {
         match self {
+            Message::Pong(pong) if pong.lease_ms.is_some() => Feature::Regions,
+            Message::MoveHome(_) => Feature::Regions,
             Message::Ping(_)
             | Message::Pong(_)
             | Message::Fence(_)
@@ -177,6 +201,24 @@ impl Message {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_messages_of_cluster_version_18_keep_their_bytes() {
+        let report = Report {
+            seq: SeqNo::default(),
+            data: None,
+            suspects: Vec::new(),
+        };
+        let messages = [
+            Message::Pong(Pong::new(SeqNo::default(), Some(820), report)),
+            Message::MoveHome(MoveHome {
+                epoch: 7,
+                is_ordered: true,
+            }),
+        ];
+        let golden = include_bytes!("../../../tests/data/golden/regions-18.msgpack");
+        assert_eq!(rmp_serde::to_vec(&messages).unwrap(), golden);
+    }
 
     #[test]
     fn the_message_of_cluster_version_10_keeps_its_bytes() {

@@ -6,8 +6,13 @@
 //!   pings, pongs, links │
 //!   topology, ticks ──▶ ├─ process_exit.rs  fast path for processes that are known to have exited
 //!                       ├─ grants.rs        voter: the leases that it has granted
+//!                       ├─ lease_length.rs  voter: longer grants for a distant primary, and why they stay exclusive
 //!                       ├─ authority.rs     primary: whether it may serve, and until when
 //!                       ├─ decision.rs      Raft leader: fences a failed primary, then proposes a promotion
+//!                       ├─ region_delay.rs  Raft leader: prefers the primary's region, and waits before it leaves that
+//!                       ├─ home.rs          primary: moves to the home region
+//!                       ├─ locations.rs     the members' regions and zones, and the home region
+//!                       ├─ leadership.rs    Raft leader: hands over to a voter that reaches more members
 //!                       ├─ restart.rs       after a restart: whether another member has more data
 //!                       ├─ standing.rs      what a node reports about its restart or its stop
 //!                       ├─ waiting.rs       whether the shard waits for a member that may have more data
@@ -29,8 +34,9 @@
 //!                       └─ progress.rs      logs and records failovers
 //! ```
 //!
-//! **At most one node serves a shard.** A primary's lease lasts [`LEASE_MS`] from when it *sent* a ping that a quorum
-//! granted. A voter grants no other node a lease on that shard for 10% longer, which tolerates clock drift of a few
+//! **At most one node serves a shard.** A primary's lease lasts [`LEASE_MS`], or longer between regions, from when it
+//! *sent* a ping that a quorum granted.
+//! A voter grants no other node a lease on that shard for 10% longer, which tolerates clock drift of a few
 //! percent. Any two quorums share a voter. Each ping lists the voters that the primary counts, and a voter whose log
 //! has a different set refuses, so quorums from different configurations cannot be mixed.
 //!
@@ -49,8 +55,12 @@ mod detector;
 mod event;
 mod grants;
 mod heartbeats;
+mod home;
 mod in_sync;
+mod leadership;
+mod lease_length;
 mod local;
+mod locations;
 mod message;
 mod orphans;
 mod planning;
@@ -58,6 +68,7 @@ mod predecessor;
 mod process_exit;
 mod progress;
 mod readmission;
+mod region_delay;
 mod replacement;
 mod restart;
 mod retention;
@@ -79,7 +90,9 @@ use self::availability::Monitor;
 use self::decision::{Decisions, Fences};
 use self::detector::{Detector, PingKind};
 use self::grants::Grants;
+use self::home::Home;
 use self::in_sync::InSyncTracker;
+use self::leadership::Leadership;
 use self::local::LocalView;
 use self::orphans::ReplicaMigrations;
 use self::planning::Planning;
@@ -100,7 +113,9 @@ pub use availability::Availability;
 pub use decision::{Fence, Fenced};
 pub use detector::Gossip;
 pub use event::{Effect, Event};
+pub use home::MoveHome;
 pub use in_sync::ReplicationProgress;
+pub use lease_length::LEASE_MAX_MS;
 pub use message::{Claim, DataState, Message, Ping, Pong, Position, Report, SeqNo, Status};
 pub use progress::{Cause, FailoverRecord, Stage, Step, SwitchoverState};
 pub use replacement::ShardSize;
@@ -115,11 +130,11 @@ pub use voter_sets::VoterSets;
 pub const PING_MS: u64 = 100;
 /// Interval between retransmissions of an unacknowledged message.
 const RETRY_MS: u64 = 100;
-/// Lease duration on the primary's clock, counted from when it sent the ping that a quorum granted.
+/// Lease duration on the primary's clock, counted from when it sent the ping that a quorum granted. Between
+/// regions it can be longer; see `lease_length.rs`.
 pub const LEASE_MS: u64 = 500;
-/// How long a voter treats a lease that it has granted as valid, on its own clock. The extra 10% allows for clock
-/// drift.
-const VOTER_LEASE_MS: u64 = LEASE_MS + LEASE_MS / 10;
+/// How long a voter treats such a lease as valid, on its own clock.
+const VOTER_LEASE_MS: u64 = lease_length::with_drift(LEASE_MS);
 /// With more members, the checks that visit every shard wait for the next tick instead of following each message.
 const EAGER_MEMBERS_MAX: usize = 32;
 
@@ -141,6 +156,8 @@ pub struct LogView {
     pub is_current: bool,
     /// Primaries that an unapplied log entry demotes. The entry may already be committed.
     pub pending_demotions: BTreeSet<NodeId>,
+    /// The lease limit as of the end of the log, including the entries that are not applied.
+    pub pending_lease_limit_ms: Option<u64>,
 }
 
 /// The failover state machine of one node.
@@ -174,7 +191,12 @@ pub struct Failover {
     in_sync: InSyncTracker,
     health: Health,
     monitor: Monitor,
+    home: Home,
+    /// The value of the last [`Effect::Allowance`].
+    allowance_ms: u64,
     next_replacement_at: u64,
+    next_lease_limit_at: u64,
+    leadership: Leadership,
 }
 
 impl Failover {
@@ -205,7 +227,11 @@ impl Failover {
             in_sync: InSyncTracker::new(settings.ack_mode),
             health: Health::default(),
             monitor: Monitor::default(),
+            home: Home::default(),
+            allowance_ms: 0,
             next_replacement_at: 0,
+            next_lease_limit_at: 0,
+            leadership: Leadership::default(),
         }
     }
 
@@ -288,7 +314,8 @@ impl Failover {
             Event::Abort { client } => self.abort(client, now.ms),
             Event::PrepareShutdown { timeout_ms } => self.prepare_shutdown(timeout_ms, now),
             Event::AnnounceStop { offset } => self.announce_stop(offset, now),
-            Event::Zone(node, zone) => self.planning.set_zone(node, zone),
+            Event::Location(node, location) => self.set_location(node, location),
+            Event::HomeRegion(region) => self.configure_home_region(region),
             Event::CancelShutdown => self
                 .shutdown
                 .cancel(now.ms, &mut self.local, &mut self.pause),
@@ -331,6 +358,9 @@ impl Failover {
         self.check_orphans(now.ms);
         self.check_slot_migrations(now);
         self.run_planner(now);
+        self.check_leadership(now.ms);
+        self.check_home(now.ms);
+        self.raise_lease_limit(now.ms);
         self.poll_gossip(now);
         self.lease.repeat_acceptance(&mut self.local);
         if now.ms >= self.next_ping_at(now.ms) {
@@ -350,10 +380,13 @@ impl Failover {
     }
 
     fn on_log_changed(&mut self, log_view: LogView, now: Now) {
-        self.grants.update_voters(&log_view.voter_sets, now.ms);
+        self.grants.update_log(&log_view, now.ms);
+        let was_current = self.local.is_current();
         let before = self.local.shard_and_primary();
         let has_open_proposal = self.switchovers.has_open_proposal(&self.local);
         self.local.set_log(log_view);
+        self.prune_locations();
+        self.update_home_region(was_current);
         self.history.detect_primary_change(
             before,
             now.ms,

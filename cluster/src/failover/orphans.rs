@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use super::{Failover, Stage};
 use crate::id::{NodeId, ShardId};
-use crate::topology::{Change, Shard};
+use crate::topology::{Change, Role, Shard};
 use crate::view::Verdict;
 
 /// How long a shard is orphaned before a replica moves, as in Redis. A restart takes less.
@@ -90,8 +90,15 @@ impl Failover {
         let donors = donors.map(|(&id, _)| working(id));
         let most = donors.max_by_key(Vec::len)?;
         let is_enough = u32::try_from(most.len()).is_ok_and(|count| count > barrier);
-        // Pick the lowest node ID.
-        let node = most.first().copied().filter(|_| is_enough)?;
+        // Pick the lowest node ID, but leave the donor a copy in each of its regions if possible.
+        let is_last_in_region = |&node: &NodeId| {
+            let own_primary = self.local.role(node).and_then(Role::shard);
+            let own_primary = own_primary.and_then(|id| Some(self.local.shard(id)?.primary));
+            let mut others = most.iter().copied().chain(own_primary);
+            !others.any(|it| it != node && self.local.are_neighbours(it, node))
+        };
+        let node = most.iter().copied().min_by_key(is_last_in_region);
+        let node = node.filter(|_| is_enough)?;
         Some((node, primary))
     }
 

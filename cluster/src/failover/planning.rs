@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use super::{Effect, Failover, LocalView, Message, Now, SwitchoverMessage};
 use crate::id::NodeId;
+use crate::location::Location;
 use crate::planner::{self, Health, NodeFacts};
 use crate::topology::{Change, Goal, GoalChange, PlanBasis, Role, Topology};
 use crate::view::Verdict;
@@ -22,7 +23,6 @@ const REMOVALS_MAX: usize = 2;
 /// The inputs and the schedule of the planner.
 #[derive(Debug, Default)]
 pub(super) struct Planning {
-    zones: BTreeMap<NodeId, String>,
     /// The role of each member, and since when this leader has seen it.
     roles: BTreeMap<NodeId, (Role, u64)>,
     starting_since: BTreeMap<NodeId, u64>,
@@ -35,14 +35,6 @@ pub(super) struct Planning {
 }
 
 impl Planning {
-    pub(super) fn set_zone(&mut self, node: NodeId, zone: String) {
-        self.zones.insert(node, zone);
-    }
-
-    pub(super) fn zone(&self, node: NodeId) -> Option<&str> {
-        self.zones.get(&node).map(String::as_str)
-    }
-
     pub(super) fn set_write_quorum(&mut self, node: NodeId, nodes: usize) {
         self.write_quorums.insert(node, nodes);
     }
@@ -69,8 +61,6 @@ impl Planning {
             Some((node, (role, known.map_or(now, |&(_, since)| since))))
         });
         let roles: BTreeMap<_, _> = roles.collect();
-        self.zones
-            .retain(|node, _| roles.contains_key(node) || !self.roles.contains_key(node));
         self.write_quorums
             .retain(|node, _| roles.contains_key(node));
         self.roles = roles;
@@ -151,7 +141,9 @@ impl Failover {
                 || self.health_of(node, now.ms),
                 |&for_ms| Health::Down { for_ms },
             ),
-            zone: self.planning.zones.get(&node).map_or("", String::as_str),
+            location: self.local.location(node).unwrap_or(Location::UNSPECIFIED),
+            is_in_lost_region: failed.contains_key(&node) && self.is_in_lost_region(node),
+            is_at_home: self.local.is_at_home(node),
             is_voter: self.local.is_voter(node),
             has_unowned_keys: topology.is_primary(node)
                 && self.status_of(node, now.ms).has_keys_at_risk,

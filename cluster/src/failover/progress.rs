@@ -85,6 +85,8 @@ pub enum Stage {
     ReadmissionDelayed,
     /// This primary cannot serve, and asks the node to take over.
     SteppingDown,
+    /// The primary is outside the home region, and asks the node to take over.
+    MovingHome,
     /// The shard has no serving primary, and no node can be promoted safely.
     Waiting,
 }
@@ -332,6 +334,7 @@ impl Stage {
             Stage::ReplicaMigration => "reassigned",
             Stage::ReadmissionDelayed => "readmission-delayed",
             Stage::SteppingDown => "stepping-down",
+            Stage::MovingHome => "moving-home",
             Stage::Waiting => "waiting",
         }
     }

@@ -128,7 +128,11 @@ impl Failover {
             .vacancy(failed)
             .filter(|&shard| self.is_served(shard, now))?;
         let members = self.local.topology()?.members().keys();
-        let anywhere = members.copied().filter(|_| failed_ms >= VACANCY_MS);
+        // A spare elsewhere would leave the shard without its copy in that region.
+        let is_placed =
+            |node| self.local.location(failed).is_none() || self.local.are_neighbours(node, failed);
+        let anywhere =
+            (members.copied()).filter(|&node| failed_ms >= VACANCY_MS && is_placed(node));
         let at_address = self.replacement_at_address(failed, now);
         let mut nodes = at_address.into_iter().chain(anywhere);
         let spare = nodes
@@ -149,7 +153,9 @@ impl Failover {
         let is_overdue = timeout.is_some_and(|timeout| failed_ms >= timeout);
         is_expendable
             && (self.replacement_at_address(node, now).is_some()
-                || (is_overdue && self.is_full_size_without(topology, node)))
+                || (is_overdue
+                    && self.is_full_size_without(topology, node)
+                    && !self.is_in_lost_region(node)))
     }
 
     /// Whether the deployment has its intended size without `node`.

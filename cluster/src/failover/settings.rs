@@ -40,6 +40,10 @@ pub struct Settings {
     pub return_timeout_ms: Option<u64>,
     /// `cluster-manual-failover-timeout`: how long a replica tries to catch up for a client's CLUSTER FAILOVER.
     pub manual_failover_timeout_ms: u64,
+    /// `cluster-region-failover-delay`: how long a shard is down before a replica in another region is promoted.
+    pub region_failover_delay_ms: u64,
+    /// `cluster-region-return-delay`: how long the home region must be ready before a primary returns. `None` is never.
+    pub region_return_delay_ms: Option<u64>,
     pub shard_size: ShardSize,
     pub two_node_policy: TwoNodePolicy,
     pub ack_mode: AckMode,
@@ -82,6 +86,8 @@ impl Default for Settings {
             replica_validity_factor: Some(10),
             return_timeout_ms: Some(60_000),
             manual_failover_timeout_ms: SWITCHOVER_TIMEOUT_MS,
+            region_failover_delay_ms: 10_000,
+            region_return_delay_ms: Some(60_000),
             shard_size: ShardSize::Undeclared,
             two_node_policy: TwoNodePolicy::PrimarySurvives,
             ack_mode: AckMode::Async,

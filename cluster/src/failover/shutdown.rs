@@ -266,17 +266,23 @@ impl ShutdownSwitchover {
             })
     }
 
-    /// Returns the untried replicas that could be promoted, ignoring the in-sync set, best first. Priority ranks above
-    /// offset, because the replica catches up first.
+    /// Returns the untried replicas that could be promoted, ignoring the in-sync set, best first. The region and the
+    /// priority rank above the offset, because the replica catches up first.
     fn candidates(&self, now: u64, local: &LocalView, detector: &Detector) -> Vec<NodeId> {
         let ranks = BTreeSet::from_iter(local.replicas(self.shard).filter_map(|node| {
             let data = detector.report(node)?.data?;
             let is_eligible = data.is_complete && data.is_linked && data.is_promotable();
             let is_new = !self.offered.contains(&node);
-            let rank = (data.priority, std::cmp::Reverse(data.position), node);
+            let remoteness = local.remoteness(local.id(), node);
+            let rank = (
+                remoteness,
+                data.priority,
+                std::cmp::Reverse(data.position),
+                node,
+            );
             (is_new && is_eligible && detector.is_responsive(node, now)).then_some(rank)
         }));
-        ranks.into_iter().map(|(_, _, node)| node).collect()
+        ranks.into_iter().map(|(.., node)| node).collect()
     }
 
     fn no_successor_reason(&self, local: &LocalView) -> &'static str {

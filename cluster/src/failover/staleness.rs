@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::{Detector, LEASE_MS, LocalView, ReplicationProgress};
+use super::{Detector, LocalView, ReplicationProgress};
 use crate::id::{NodeId, ShardId};
 use crate::topology::{AckMode, CopiesUpdate, Role, Shard};
 
@@ -80,7 +80,8 @@ impl Staleness {
             false => lag_ms,
         };
         let lags = self.lags.get_or_insert_with(|| Lags::new(id, now));
-        lags.sample(progress.offset, lag_ms, now);
+        lags.advance_clock(now, local.lease_limit_ms());
+        lags.sample(progress.offset, lag_ms);
         let replicas = BTreeSet::from_iter(local.replicas(id));
         lags.replicas.retain(|node, _| replicas.contains(node));
         let mut stale = BTreeSet::new();
@@ -135,10 +136,13 @@ impl Lags {
         }
     }
 
-    fn sample(&mut self, offset: u64, lag_ms: u64, now: u64) {
+    fn advance_clock(&mut self, now: u64, lease_ms: u64) {
         // In a longer gap, the lease has expired.
-        self.clock += now.saturating_sub(self.sampled_at).min(LEASE_MS);
+        self.clock += now.saturating_sub(self.sampled_at).min(lease_ms);
         self.sampled_at = now;
+    }
+
+    fn sample(&mut self, offset: u64, lag_ms: u64) {
         let clock = self.clock;
         // The stream of a primary that replicates from elsewhere can become shorter.
         self.samples

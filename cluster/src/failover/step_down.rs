@@ -179,6 +179,10 @@ impl Failover {
         }
         let shard = self.local.primary_shard()?;
         let successor = self.healthy_successor(now)?;
+        let may_leave_region = self.health.impaired_ms >= settings.region_failover_delay_ms;
+        if !may_leave_region && !self.local.are_neighbours(self.local.id(), successor) {
+            return None;
+        }
         let request = StepDown {
             epoch: self.local.shard(shard)?.epoch,
             impairment,
@@ -207,12 +211,13 @@ impl Failover {
                 || now <= self.detector.linked_at(node) + self.health.impaired_ms + STALE_MS;
             let is_eligible = may_succeed(shard, node, data) && was_linked;
             (is_eligible && self.status_of(node, now).impairment.is_none()).then_some((
+                self.local.remoteness(self.local.id(), node),
                 std::cmp::Reverse(data.position.offset),
                 data.priority,
                 node,
             ))
         });
-        eligible.min().map(|(_, _, node)| node)
+        eligible.min().map(|(.., node)| node)
     }
 
     pub(super) fn accept_step_down(&mut self, from: NodeId, request: StepDown, now: u64) {

@@ -37,7 +37,7 @@ pub(super) enum Requester {
     ForcingClient(u64),
     /// The primary, which is shutting down.
     Primary { offer: SeqNo },
-    /// The Raft leader, because the primary is draining: the operator has marked it for removal.
+    /// The deployment itself, because the primary is draining (marked for removal) or outside the home region.
     Planner,
 }
 

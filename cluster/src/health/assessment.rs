@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::{
     EndpointVitals, Facts, LAG_MAX_MS, Mode, NodeFacts, Role, State, VOTERS_MIN, Vitals,
-    WriteRefusal, count, is_nearly_full, list, site,
+    WriteRefusal, count, is_nearly_full, list, regions, site,
 };
 use crate::defect::{Defect, DefectKind};
 
@@ -186,6 +186,7 @@ fn findings(facts: &Facts) -> Vec<Finding> {
     found.extend(RISKS.iter().filter_map(|it| check(it, facts)));
     found.extend(slow_standalone_replica(facts));
     found.extend(last_voter(facts));
+    found.extend(regions::assess(facts));
     found
 }
 
@@ -400,7 +401,13 @@ fn absence_remedy(facts: &Facts, index: usize) -> &'static str {
         return "Run `almandine failover`, which shows what may be lost. Start the primary instead only if it has an AOF: its replicas resync to whatever it loads.";
     }
     let has_running_replica = (facts.replicas_of(index)).any(|it| facts.nodes[it].error.is_none());
-    if has_running_replica && !facts.lacks_quorum() {
+    let is_elsewhere = |it: usize| {
+        let replica = &facts.nodes[it];
+        replica.error.is_some() || replica.region != facts.nodes[index].region
+    };
+    if has_running_replica && !facts.lacks_quorum() && facts.replicas_of(index).all(is_elsewhere) {
+        "Another region takes over by itself after cluster-region-failover-delay, if a replica there is recent enough. If none does, start this node, or run `almandine failover`, which shows what may be lost."
+    } else if has_running_replica && !facts.lacks_quorum() {
         "Start it now: in async mode, a replica with older data or none may take over after cluster-return-timeout. To promote one sooner, run `almandine failover`, which shows what may be lost."
     } else {
         "Start it. If no replica takes over, run `almandine failover`, which shows what may be lost."

@@ -56,6 +56,7 @@ pub struct NodeFacts {
     pub id: Option<NodeId>,
     /// Its host and port.
     pub name: String,
+    pub region: Option<String>,
     pub zone: Option<String>,
     pub role: Role,
     /// A replica's primary.
@@ -92,7 +93,7 @@ impl NodeFacts {
         self.name.rsplit_once(':').map_or("", |(host, _)| host)
     }
 
-    fn is_voter(&self) -> bool {
+    pub(super) fn is_voter(&self) -> bool {
         matches!(self.vote, Some(Vote::Leader | Vote::Voter))
     }
 

@@ -68,6 +68,17 @@ impl Redundancy {
         (self.shards.iter()).all(|shard| !shard.all().all(&is_lost))
     }
 
+    /// Whether a quorum and enough copies of each shard, one of which may be its primary, would be left.
+    pub(super) fn survives(&self, is_lost: impl Fn(usize) -> bool) -> bool {
+        let is_left = |node: &usize| !is_lost(*node);
+        let voters = self.running_voters.iter().copied();
+        voters.filter(is_left).count() >= self.quorum()
+            && self.shards.iter().all(|shard| {
+                shard.all().filter(is_left).count() > shard.required_replicas
+                    && (is_left(&shard.primary) || shard.successors.iter().any(is_left))
+            })
+    }
+
     /// Every loss that keeps all shards and is not among these is survived without an operator.
     pub fn fatal_losses(&self) -> Vec<FatalLoss> {
         let mut losses = Vec::from_iter(self.loss_of_quorum());

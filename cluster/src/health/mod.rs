@@ -12,6 +12,7 @@ mod disk;
 mod facts;
 mod lag;
 mod losses;
+mod regions;
 mod report;
 mod site;
 mod successor;
@@ -25,6 +26,7 @@ pub use self::disk::{DiskUsage, DiskVitals};
 pub use self::facts::{Facts, Mode, NodeFacts, Role, Vote};
 pub use self::lag::{LAG_MAX_MS, PendingOffsets};
 pub use self::losses::{Copies, FatalLoss, Redundancy, StopCause};
+pub use self::regions::{HomeWait, Region, RegionReport};
 pub use self::report::{
     EndpointVitals, FailoverSettings, Fitness, NodeHealth, Recency, State, TierVitals, Vitals,
     WriteRefusal,

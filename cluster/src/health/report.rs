@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{DiskVitals, LinkFacts, SiteFacts};
+use super::{DiskVitals, LinkFacts, RegionReport, SiteFacts};
 use crate::defect::Defect;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -33,6 +33,9 @@ pub struct NodeHealth {
     pub site: Option<SiteFacts>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site_link: Option<LinkFacts>,
+    /// `None` unless the node has a region or a home region.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub region: Option<RegionReport>,
     /// The replicas that each shard of a cluster should have, if an operator has set that.
     pub wanted_replicas: Option<usize>,
     /// The data nodes that a new cluster waits for, or the members that a group had before it removed a dead one.

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::{Copies, Facts, Mode, Redundancy, State, count};
+use super::{Copies, Facts, Mode, NodeFacts, Redundancy, State, count};
 use crate::defect::DefectKind;
 
 #[derive(Debug, Serialize)]
@@ -26,14 +26,14 @@ impl Tolerance {
     /// `redundancy` is that of `facts`.
     pub fn of(facts: &Facts, redundancy: &Redundancy) -> Tolerance {
         let (nodes, limit) = node_limit(facts, redundancy);
-        let hosts = Vec::from_iter(facts.nodes.iter().map(|it| Some(it.host())));
-        let zones = Vec::from_iter(facts.nodes.iter().map(|it| it.zone.as_deref()));
-        let survives = |domains| nodes > 0 && survives_any(redundancy, domains);
+        let hosts = Vec::from_iter(facts.nodes.iter().map(NodeFacts::host));
+        let zones = Vec::from_iter(facts.nodes.iter().map(|it| (&it.region, &it.zone)));
+        let has_zones = facts.nodes.iter().any(|it| it.zone.is_some());
         Tolerance {
             nodes,
             limit,
-            host: survives(&hosts),
-            zone: zones.iter().any(Option::is_some).then(|| survives(&zones)),
+            host: nodes > 0 && survives_any(redundancy, &hosts),
+            zone: has_zones.then(|| nodes > 0 && survives_any(redundancy, &zones)),
             durable: redundancy.shards.iter().map(|it| it.is_durable).min() == Some(true),
         }
     }
@@ -89,16 +89,9 @@ fn shard_limit(facts: &Facts, shard: &Copies) -> (usize, String) {
 }
 
 /// Tries the loss of each failure domain. `domains` has that of each node.
-fn survives_any(redundancy: &Redundancy, domains: &[Option<&str>]) -> bool {
-    BTreeSet::from_iter(domains).into_iter().all(|lost| {
-        let is_left = |node: &usize| domains[*node] != *lost;
-        let voters = redundancy.running_voters.iter().copied();
-        voters.filter(is_left).count() >= redundancy.quorum()
-            && redundancy.shards.iter().all(|shard| {
-                shard.all().filter(is_left).count() > shard.required_replicas
-                    && (is_left(&shard.primary) || shard.successors.iter().any(is_left))
-            })
-    })
+fn survives_any<D: Ord>(redundancy: &Redundancy, domains: &[D]) -> bool {
+    let mut each = BTreeSet::from_iter(domains).into_iter();
+    each.all(|lost| redundancy.survives(|node| domains[node] == *lost))
 }
 
 impl fmt::Display for Tolerance {

@@ -6,11 +6,13 @@ use super::Proposal;
 use crate::dataset::Lineage;
 use crate::frame::Frame;
 use crate::id::{ClusterId, NodeId};
+use crate::location::Location;
 use crate::record::Write;
 use crate::refusal::Refusal;
 use crate::topology::ClientAddress;
 use crate::topology::{Address, Applied};
 use crate::version::ClusterVersion;
+use crate::view::Verdict;
 
 /// An input to the state machine.
 #[derive(Debug, Clone)]
@@ -53,11 +55,17 @@ pub enum Event {
     PrimaryDrained(NodeId),
     /// See [`failover::Effect::Retained`](crate::failover::Effect::Retained).
     Retained(NodeId, u64),
-    /// The failure detector reports that `node` has become unreachable, or reachable again.
+    /// The failure detector has a new verdict on `node`.
     Reachability {
         node: NodeId,
-        is_silent: bool,
+        verdict: Verdict,
     },
+    /// See [`failover::Effect::Allowance`](crate::failover::Effect::Allowance).
+    Allowance(u64),
+    /// This voter reaches members that this node cannot, and should be the Raft leader instead.
+    TransferLeadership(NodeId),
+    /// See [`failover::Effect::KeepLeadership`](crate::failover::Effect::KeepLeadership).
+    KeepLeadership,
     /// A cluster bus link to `node` is up.
     LinkUp {
         node: NodeId,
@@ -94,10 +102,10 @@ pub enum Event {
         address: Address,
         source_ip: Option<IpAddr>,
     },
-    /// The `availability-zone` of a node, possibly of this one.
-    Zone {
+    /// The region and zone of a node, possibly of this one.
+    Location {
         node: NodeId,
-        zone: String,
+        location: Location,
     },
     /// The highest version of log entries and bus messages that `node` supports, valid until its link is lost.
     Version {

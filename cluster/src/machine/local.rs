@@ -293,6 +293,10 @@ impl LocalNode {
         promotions.into_iter().filter_map(demoted).collect()
     }
 
+    pub(crate) fn pending_lease_limit_ms(&self) -> Option<u64> {
+        self.raft.pending_lease_limit_ms()
+    }
+
     pub(super) fn report_pending_demotions(&mut self) {
         let demotions = self.pending_demotions();
         if self.reported_demotions != demotions {
@@ -423,6 +427,15 @@ impl LocalNode {
             Some(LogGap::NotVoter) => Err(Refusal::NotVoter),
             None if !request.is_in_sync => Err(Refusal::ForcedNotInSync),
             None => Ok(()),
+        }
+    }
+
+    /// Does nothing unless this node is the Raft leader and `node` a voter.
+    pub(super) fn transfer_leadership_to(&mut self, node: NodeId) {
+        let voters = &self.raft.log().conf().voters;
+        let id = self.member(node).map(|member| member.raft_id);
+        if let Some(id) = id.filter(|id| self.raft.is_leader() && voters.contains(id)) {
+            self.raft.transfer_leader(id);
         }
     }
 

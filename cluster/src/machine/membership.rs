@@ -40,6 +40,10 @@ impl MembershipQueue {
         self.primaries.tick();
     }
 
+    pub(super) fn postpone_transfer(&mut self) {
+        self.transfer_delay = TRANSFER_TICKS;
+    }
+
     pub(super) fn has_admissions(&self) -> bool {
         !self.admissions.is_empty()
     }
@@ -199,7 +203,7 @@ impl MembershipQueue {
         };
         let successor = placement.better_leaders().into_iter().find(is_caught_up);
         if let Some(successor) = successor.filter(|_| self.transfer_delay == 0) {
-            self.transfer_delay = TRANSFER_TICKS;
+            self.postpone_transfer();
             local.raft_mut().transfer_leader(successor);
         } else if let Some((id, change)) = placement.next_change() {
             local.raft_mut().propose_membership(id, &change);
@@ -249,7 +253,7 @@ impl Machine {
             // The node was admitted and has left since.
             None if self.local.raft().state().has_joined(node, join_seq) => {}
             None if !self.local.taken_slots(&request).is_empty() => self.refuse_slots(&request),
-            None if self.pairs_by_zone(&request) => return true,
+            None if self.pairs_by_location(&request) => return true,
             _ => {
                 let raft_id = match known.filter(|_| test_disables(Rule::RaftIdsAreFresh)) {
                     Some((_, old)) => old,
@@ -263,30 +267,30 @@ impl Machine {
         false
     }
 
-    /// Assigns the replicas of a new cluster with zones before its last node is admitted. Returns whether the admission
+    /// Assigns the replicas of a new cluster with regions or zones before its last node is admitted. Returns whether the admission
     /// must wait.
-    fn pairs_by_zone(&mut self, request: &JoinRequest) -> bool {
+    fn pairs_by_location(&mut self, request: &JoinRequest) -> bool {
         let joiner = &request.admission;
         if !self.topology().is_completed_by(joiner)
             || !request.slots.is_empty()
-            || !self.peers.has_zones(&self.local)
+            || !self.peers.has_locations(&self.local)
         {
             return false;
         }
-        if self.peers.awaits_zone(joiner.node, &self.local) {
+        if self.peers.awaits_location(joiner.node, &self.local) {
             // A node that joins through another member has no link to the leader. The greeting opens one, on which
-            // the node announces its zone. It repeats its request, so a node that has died holds up no admission.
+            // the node announces its location. It repeats its request, so a node that has died holds up no admission.
             self.membership.admissions.remove(&joiner.node);
             let hello = self.hello_body(None, true);
             self.local
                 .send_to(joiner.node, Some(joiner.address.clone()), hello);
             return true;
         }
-        if self.peers.awaits_zones(&self.local) || !self.proposals.is_idle() {
+        if self.peers.awaits_locations(&self.local) || !self.proposals.is_idle() {
             return true;
         }
-        let zone = |node| self.peers.zone(node);
-        let Some(change) = self.topology().next_pairing(joiner, zone) else {
+        let location = |node| self.peers.location(node);
+        let Some(change) = self.topology().next_pairing(joiner, location) else {
             return false;
         };
         self.propose(Proposer::Internal, Proposal::Change(change));
@@ -295,14 +299,14 @@ impl Machine {
 
     /// Returns the next assignment of a replica in a restored cluster.
     pub(crate) fn next_restored_replica(&self, layout: Layout) -> Option<Change> {
-        if !self.peers.has_zones(&self.local) {
+        if !self.peers.has_locations(&self.local) {
             return self.topology().next_replica();
         }
-        if self.peers.awaits_zones(&self.local) {
+        if self.peers.awaits_locations(&self.local) {
             return None;
         }
         self.topology()
-            .next_restored_pairing(layout, |node| self.peers.zone(node))
+            .next_restored_pairing(layout, |node| self.peers.location(node))
     }
 
     /// Removes a member that reports being in another cluster, unless it was admitted with a join number higher than

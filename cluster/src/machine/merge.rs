@@ -177,7 +177,7 @@ impl Machine {
     fn start_merge(&mut self, via: Joining) {
         let mut members = self.topology().members().keys();
         let are_ready = members
-            .all(|&node| self.peers.zone(node).is_some() && self.peers.silence(node).is_none());
+            .all(|&node| self.peers.location(node).is_some() && self.peers.silence(node).is_none());
         if are_ready && self.local.raft().may_change_members() {
             self.freeze(via);
         }

@@ -31,7 +31,7 @@
 //! | `membership` | admissions, removals and voter changes on the Raft leader |
 //! | `merge` | merging two clusters of several nodes |
 //! | `no_ops` | confirming changes that are already in effect |
-//! | `peers` | reachability, zones and versions of peers |
+//! | `peers` | reachability, locations and versions of peers |
 //! | `placement` | choosing the voters |
 //! | `proposals` | queueing and retrying this node's proposals |
 //! | `read_index` | whether the local topology is current |
@@ -345,7 +345,10 @@ impl Machine {
             Event::Retained(successor, revision) => {
                 self.local_state.retain(successor, revision, &self.local)
             }
-            Event::Reachability { node, is_silent } => self.peers.set_silent(node, is_silent),
+            Event::Reachability { node, verdict } => self.peers.set_verdict(node, verdict),
+            Event::Allowance(allowance_ms) => self.peers.set_allowance_ms(allowance_ms),
+            Event::KeepLeadership => self.membership.postpone_transfer(),
+            Event::TransferLeadership(node) => self.local.transfer_leadership_to(node),
             Event::LinkUp { node, source_ip } => self.on_link_up(node, source_ip),
             Event::LinkLost { node } => {
                 self.own_address.remove_observed_ip(node);
@@ -354,7 +357,7 @@ impl Machine {
                     let raft_id = member.raft_id;
                     self.local.raft_mut().report_unreachable(raft_id);
                 } else {
-                    self.peers.remove_zone(node);
+                    self.peers.remove_location(node);
                 }
             }
             Event::ProcessExited { node } => {
@@ -365,7 +368,7 @@ impl Machine {
             }
             Event::AddressChanged(address) => self.own_address.configure(address),
             Event::ClientAddressChanged(address) => self.own_address.set_client_address(address),
-            Event::Zone { node, zone } => self.peers.set_zone(node, zone),
+            Event::Location { node, location } => self.peers.set_location(node, location),
             Event::Version { node, version } => self.peers.set_version(node, version),
             Event::AddressConfirmed => self.own_address.confirm(),
             Event::ReachedSelf { ip, bus_port } => {
@@ -389,7 +392,7 @@ impl Machine {
         self.departure.tick_join_delay();
         if !self.local.is_superseded() {
             if self.tick_rate.tick() {
-                self.local.raft_mut().tick();
+                self.local.raft_mut().tick(self.peers.allowance_ms());
             }
             self.local.raft_mut().campaign_if_sole_voter();
             self.advance_membership();
@@ -495,6 +498,7 @@ impl Machine {
             | Body::Disband
             | Body::Unsupported { .. }
             | Body::Zone(_)
+            | Body::Location(_)
             | Body::SettingsDigest(_)
             | Body::JoinWithdrawn { .. }
             | Body::Publish(_) => self.dropped_frames += 1,

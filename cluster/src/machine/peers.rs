@@ -1,24 +1,30 @@
 //! What a node knows about its peers outside the Raft log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::placement::{Candidate, Liveness, Placement};
 use super::{LocalNode, TICK_MS};
 use crate::id::NodeId;
+use crate::location::Location;
 use crate::switches::{Rule, test_disables};
 use crate::topology::Topology;
 use crate::version::{ClusterVersion, Feature};
+use crate::view::Verdict;
 
 /// How long a voter must be unreachable before it is replaced (5 s).
 const DEAD_VOTER_TICKS: u32 = 200;
 
-/// Reachability, availability zones and versions of peers. None of it is persisted.
+/// Reachability, locations and versions of peers. None of it is persisted.
 #[derive(Debug, Default)]
 pub(super) struct Peers {
     /// For how many ticks the failure detector has reported each unreachable node.
     silent: BTreeMap<NodeId, u32>,
-    /// Announced zones. They are not in the log, which earlier releases must be able to read.
-    zones: BTreeMap<NodeId, String>,
+    /// Those of them that a quorum cannot reach either.
+    failed: BTreeSet<NodeId>,
+    /// What timeouts must add for the most distant peer.
+    allowance_ms: u64,
+    /// Announced regions and zones. They are not in the log, which earlier releases must be able to read.
+    locations: BTreeMap<NodeId, Location>,
     /// The highest version of log entries and bus messages that each connected peer supports.
     versions: BTreeMap<NodeId, ClusterVersion>,
 }
@@ -30,11 +36,23 @@ impl Peers {
         }
     }
 
-    pub(super) fn set_silent(&mut self, node: NodeId, is_silent: bool) {
-        match is_silent {
-            true => drop(self.silent.entry(node).or_insert(0)),
-            false => drop(self.silent.remove(&node)),
+    pub(super) fn set_verdict(&mut self, node: NodeId, verdict: Verdict) {
+        match verdict {
+            Verdict::Reachable => drop(self.silent.remove(&node)),
+            Verdict::Suspected | Verdict::Failed => drop(self.silent.entry(node).or_insert(0)),
         }
+        match verdict {
+            Verdict::Failed => self.failed.insert(node),
+            Verdict::Reachable | Verdict::Suspected => self.failed.remove(&node),
+        };
+    }
+
+    pub(super) fn allowance_ms(&self) -> u64 {
+        self.allowance_ms
+    }
+
+    pub(super) fn set_allowance_ms(&mut self, allowance_ms: u64) {
+        self.allowance_ms = allowance_ms;
     }
 
     /// Returns for how many ticks `node` has been unreachable, or `None` if it is reachable.
@@ -42,16 +60,16 @@ impl Peers {
         self.silent.get(&node).copied()
     }
 
-    pub(super) fn zone(&self, node: NodeId) -> Option<&str> {
-        self.zones.get(&node).map(String::as_str)
+    pub(super) fn location(&self, node: NodeId) -> Option<&Location> {
+        self.locations.get(&node)
     }
 
-    pub(super) fn set_zone(&mut self, node: NodeId, zone: String) {
-        self.zones.insert(node, zone);
+    pub(super) fn set_location(&mut self, node: NodeId, location: Location) {
+        self.locations.insert(node, location);
     }
 
-    pub(super) fn remove_zone(&mut self, node: NodeId) {
-        self.zones.remove(&node);
+    pub(super) fn remove_location(&mut self, node: NodeId) {
+        self.locations.remove(&node);
     }
 
     pub(super) fn version(&self, node: NodeId) -> Option<ClusterVersion> {
@@ -76,18 +94,18 @@ impl Peers {
         self.version(node).is_some_and(|it| !it.supports(feature))
     }
 
-    pub(super) fn has_zones(&self, local: &LocalNode) -> bool {
+    pub(super) fn has_locations(&self, local: &LocalNode) -> bool {
         let mut members = local.topology().members().keys();
-        members.any(|&node| self.zone(node).is_some_and(|zone| !zone.is_empty()))
+        members.any(|&node| self.location(node).is_some_and(Location::is_specified))
     }
 
-    pub(super) fn awaits_zones(&self, local: &LocalNode) -> bool {
+    pub(super) fn awaits_locations(&self, local: &LocalNode) -> bool {
         let mut members = local.topology().members().keys();
-        members.any(|&node| self.awaits_zone(node, local))
+        members.any(|&node| self.awaits_location(node, local))
     }
 
-    /// Whether `node` has yet to announce its zone, as it does on each new link and then every two seconds.
-    pub(super) fn awaits_zone(&self, node: NodeId, local: &LocalNode) -> bool {
+    /// Whether `node` has yet to announce its location, as it does on each new link and then every two seconds.
+    pub(super) fn awaits_location(&self, node: NodeId, local: &LocalNode) -> bool {
         let will_announce = match self.version(node) {
             Some(version) => version.supports(Feature::Managed),
             // In a large cluster, only the voters have links to all members.
@@ -96,7 +114,7 @@ impl Peers {
                     && (local.raft().is_voter() || !local.topology().is_large())
             }
         };
-        will_announce && self.zone(node).is_none()
+        will_announce && self.location(node).is_none()
     }
 
     pub(super) fn placement<'a>(&'a self, local: &'a LocalNode, is_settled: bool) -> Placement<'a> {
@@ -104,7 +122,7 @@ impl Peers {
         let candidates = topology.members().iter().filter_map(|(&node, member)| {
             Some(Candidate {
                 member,
-                zone: self.zone(node).unwrap_or_default(),
+                location: self.location(node).unwrap_or(Location::UNSPECIFIED),
                 is_primary: topology.is_primary(node) && topology.holds_data(member.shard),
                 liveness: match self.liveness(node, local) {
                     Liveness::Reachable if topology.is_draining(node) => Liveness::Draining,
@@ -125,9 +143,9 @@ impl Peers {
             .topology()
             .sharing_address(node)
             .any(|other| self.silence(other).is_none());
-        match (silence >= dead_voter_ticks(local.topology()) || is_address_reused)
-            && !test_disables(Rule::DeadVotersAreReplaced)
-        {
+        // In a partial cut, a voter that only this leader has lost may be what gives a primary its quorum.
+        let is_gone = self.failed.contains(&node) && silence >= dead_voter_ticks(local.topology());
+        match (is_gone || is_address_reused) && !test_disables(Rule::DeadVotersAreReplaced) {
             true => Liveness::Dead,
             false => Liveness::Suspected,
         }

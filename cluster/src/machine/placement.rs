@@ -1,11 +1,12 @@
 //! Chooses the Raft voters among the reachable members.
 //!
-//! The quorum should first survive the loss of any zone, then that of any host, and then that of all replicas.
+//! The quorum should first survive the loss of any region, then that of any zone, of any host, and of all replicas.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use crate::id::NodeId;
+use crate::location::Location;
 use crate::raft::state::Membership;
 use crate::switches::{Rule, test_disables};
 use crate::topology::{Kind, Member, RaftId, Topology};
@@ -75,8 +76,7 @@ pub(super) enum RaftRole {
 #[derive(Debug)]
 pub(super) struct Candidate<'a> {
     pub(super) member: &'a Member,
-    /// Members without a zone share the empty one.
-    pub(super) zone: &'a str,
+    pub(super) location: &'a Location,
     /// Whether it is the primary of a shard that has data.
     pub(super) is_primary: bool,
     pub(super) liveness: Liveness,
@@ -86,6 +86,10 @@ pub(super) struct Candidate<'a> {
 impl Candidate<'_> {
     fn id(&self) -> RaftId {
         self.member.raft_id
+    }
+
+    fn region(&self) -> &str {
+        &self.location.region
     }
 
     fn host(&self) -> Option<IpAddr> {
@@ -104,12 +108,12 @@ impl Candidate<'_> {
 /// replacements cannot cycle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Cost {
-    /// Whether its zone, and its host, already has as many voters as the quorum can lose.
-    overfills: (bool, bool),
+    /// Whether its region, its zone and its host already have as many voters as the quorum can lose.
+    overfills: [bool; 3],
     /// False if the primaries and witnesses need it for a quorum of their own.
     is_optional: bool,
-    /// The other voters in its zone, and on its host.
-    neighbours: (usize, usize),
+    /// The other voters in its region, in its zone and on its host.
+    neighbours: [usize; 3],
     is_secondary: bool,
 }
 
@@ -209,16 +213,18 @@ impl<'a> Placement<'a> {
         if live.clone().count() < LARGE_VOTER_SET {
             return all.count().min(SMALL_VOTER_SET);
         }
-        let by_zone = voters_for_domains(live.clone().map(|it| it.zone));
+        let by_region = voters_for_domains(live.clone().map(Candidate::region));
+        let by_zone = voters_for_domains(live.clone().map(|it| it.location));
         let by_host = voters_for_domains(live.clone().map(Candidate::host));
-        let largest = by_zone.or(by_host).unwrap_or(LARGE_VOTER_SET);
+        let largest = by_region.or(by_zone).or(by_host).unwrap_or(LARGE_VOTER_SET);
         // Two primaries without a witness are a quorum only of three voters.
         let mut essential = live.filter(|it| !it.is_secondary());
         let (Some(one), Some(other), None) = (essential.next(), essential.next(), essential.next())
         else {
             return largest;
         };
-        let both_may_vote = (by_zone.is_none() || one.zone != other.zone)
+        let both_may_vote = (by_region.is_none() || one.region() != other.region())
+            && (by_zone.is_none() || one.location != other.location)
             && (by_host.is_none() || one.host() != other.host());
         match self.voters.len() {
             _ if !(one.is_primary && other.is_primary) => largest,
@@ -237,15 +243,16 @@ impl<'a> Placement<'a> {
             others.clone().filter(|it| is_counted(it)).count()
         };
         let neighbours = match test_disables(Rule::VotersAreSpread) {
-            true => (0, 0),
-            false => (
-                count(&|it| it.zone == member.zone),
+            true => [0; 3],
+            false => [
+                count(&|it| it.region() == member.region()),
+                count(&|it| it.location == member.location),
                 count(&|it| it.host() == member.host()),
-            ),
+            ],
         };
         let minority = self.target / 2;
         Cost {
-            overfills: (neighbours.0 >= minority, neighbours.1 >= minority),
+            overfills: neighbours.map(|count| count >= minority),
             is_optional: member.is_secondary() || count(&|it| !it.is_secondary()) > minority,
             neighbours,
             is_secondary: member.is_secondary(),

@@ -90,6 +90,12 @@ impl Machine {
         }
     }
 
+    /// Whether `node` is in this node's region, as all are without regions.
+    pub(crate) fn is_neighbour(&self, node: NodeId) -> bool {
+        let region = |node| self.peers.location(node).map_or("", |it| &it.region);
+        region(node) == region(self.local.id())
+    }
+
     /// Whether this node is the Raft leader.
     pub fn is_leader(&self) -> bool {
         self.local.raft().is_leader()

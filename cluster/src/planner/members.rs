@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::spares::Overlap;
 use super::{Health, Node, Planner, ShardNodes};
 use crate::id::ShardId;
+use crate::location::Location;
 use crate::topology::PlanStep;
 
 /// Limit on the nodes that one plan adds to shards, which limits the rate of full resyncs and the size of a log entry.
@@ -59,9 +60,9 @@ impl<'a> Planner<'a> {
                 "{missing} more shard(s) need {needed} spare node(s), and there are {available}"
             ));
         }
-        let mut primaries: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut primaries: BTreeMap<&Location, usize> = BTreeMap::new();
         for shard in shards.iter() {
-            *primaries.entry(shard.primary().facts.zone).or_default() += 1;
+            *primaries.entry(shard.primary().facts.location).or_default() += 1;
         }
         for _ in 0..missing {
             let (mut ids, mut nodes) = (Vec::new(), Vec::new());
@@ -72,12 +73,12 @@ impl<'a> Planner<'a> {
                 nodes.push(node);
             }
             // Spreading the primaries limits the failovers that the loss of a zone causes.
-            let Some(first) =
-                (0..nodes.len()).min_by_key(|&at| primaries.get(nodes[at].facts.zone))
-            else {
+            let rank =
+                |node: &Node<'_>| (!node.facts.is_at_home, primaries.get(node.facts.location));
+            let Some(first) = (0..nodes.len()).min_by_key(|&at| rank(&nodes[at])) else {
                 return;
             };
-            *primaries.entry(nodes[first].facts.zone).or_default() += 1;
+            *primaries.entry(nodes[first].facts.location).or_default() += 1;
             let shard = ShardNodes {
                 id: ids[first],
                 holds_data: false,
@@ -127,6 +128,9 @@ impl<'a> Planner<'a> {
     fn wait_for(&mut self, node: &Node<'_>) {
         let (label, grace_s) = (node.label, self.goal.grace_ms / 1000);
         match node.facts.health {
+            Health::Down { .. } if node.facts.is_in_lost_region => self.report_blocker(format!(
+                "{label} is down with its whole region, and is replaced only if you remove it"
+            )),
             Health::Down { .. } => self.report_blocker(format!(
                 "{label} is down, and is replaced unless it returns within {grace_s} s"
             )),
@@ -140,7 +144,8 @@ impl<'a> Planner<'a> {
     }
 
     fn promote_one(&mut self, replicas: &[Node<'_>], primary: &Node<'_>) {
-        match replicas.iter().find(|node| node.facts.is_promotable) {
+        let promotable = replicas.iter().filter(|node| node.facts.is_promotable);
+        match promotable.min_by_key(|it| (it.region() != primary.region(), !it.facts.is_at_home)) {
             Some(replica) => {
                 self.report_step(format!(
                     "switch over from {} to {}",
@@ -158,12 +163,17 @@ impl<'a> Planner<'a> {
     /// Adds a spare that is better placed than the replica `worst`, which a later plan then removes from the shard.
     fn spread(&mut self, shard: &ShardNodes<'a>, worst: &Node<'_>) {
         let nodes = &shard.nodes;
-        let zones: BTreeSet<_> = nodes.iter().map(|node| node.facts.zone).collect();
+        let regions: BTreeSet<_> = nodes.iter().map(Node::region).collect();
+        let zones: BTreeSet<_> = nodes.iter().map(|node| node.facts.location).collect();
         let hosts: BTreeSet<_> = nodes.iter().map(|node| node.host).collect();
-        let domain = if zones.len() < nodes.len().min(self.zones) {
-            "zone"
+        let problem = if self.has_home && !nodes.iter().any(|node| node.facts.is_at_home) {
+            "and the other nodes of its shard are outside the home region"
+        } else if regions.len() < nodes.len().min(self.regions) {
+            "shares its region with another node of its shard"
+        } else if zones.len() < nodes.len().min(self.zones) {
+            "shares its zone with another node of its shard"
         } else if hosts.len() < nodes.len().min(self.hosts) {
-            "host"
+            "shares its host with another node of its shard"
         } else {
             return;
         };
@@ -172,9 +182,15 @@ impl<'a> Planner<'a> {
             .copied()
             .filter(|node| node.id != worst.id)
             .collect();
-        match self.spares.take(&rest, |overlap| overlap < Overlap::of(worst, &rest)) {
+        match self
+            .spares
+            .take(&rest, |overlap| overlap < Overlap::of(worst, &rest))
+        {
             Some((_, spare)) => self.attach(&spare, shard),
-            None => self.report_spare_shortage(format!("{} shares its {domain} with another node of its shard, and there is no spare elsewhere", worst.label)),
+            None => self.report_spare_shortage(format!(
+                "{} {problem}, and there is no spare elsewhere",
+                worst.label
+            )),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Computes the next steps toward the numbers of shards and replicas set with CLUSTER LAYOUT. It keeps no state: a new
 //! Raft leader derives the same plan from the topology and its own failure detector.
 //!
-//! 1. `members.rs` gives each shard its replicas, in different zones, and frees draining, dead and excess ones. A node
+//! 1. `members.rs` gives each shard its replicas, in different regions and zones, and frees draining, dead and excess ones. A node
 //!    leaves a shard only after its replacement has synced.
 //! 2. `spares.rs` chooses the nodes for that, and for new shards. A *spare* is a primary without slots or replicas.
 //! 3. `slots.rs` divides the slots evenly, and empties the shards beyond the requested number.
@@ -20,6 +20,7 @@ use std::net::IpAddr;
 use self::spares::Spares;
 use crate::id::{NodeId, ShardId};
 use crate::id_generator::IdGenerator;
+use crate::location::Location;
 use crate::machine::SMALL_VOTER_SET;
 use crate::slot::SLOTS;
 use crate::topology::{Goal, Kind, NodeLabel, PlanState, PlanStep, RaftId, Report, Site, Topology};
@@ -46,8 +47,11 @@ pub struct NodeFacts<'a> {
     pub health: Health,
     /// How long it has been [`Health::Starting`].
     pub starting_ms: u64,
-    /// Nodes without an `availability-zone` share the empty one.
-    pub zone: &'a str,
+    pub location: &'a Location,
+    /// Whether it is in `cluster-home-region`.
+    pub is_at_home: bool,
+    /// Whether its whole region is down. It is then expected back, and is not replaced unless it is draining.
+    pub is_in_lost_region: bool,
     pub is_voter: bool,
     /// Whether the node has keys but no slots. They may exist nowhere else.
     pub has_unowned_keys: bool,
@@ -83,7 +87,11 @@ struct Node<'a> {
     is_dead: bool,
 }
 
-impl Node<'_> {
+impl<'a> Node<'a> {
+    fn region(&self) -> &'a str {
+        &self.facts.location.region
+    }
+
     fn is_ready(&self) -> bool {
         self.facts.health == Health::Ready
     }
@@ -153,9 +161,12 @@ struct Planner<'a> {
     spares: Spares<'a>,
     /// Spares that cannot be used yet.
     starting_spares: Vec<NodeLabel>,
-    /// The number of zones, and of hosts, that have a node that stays.
+    /// The number of regions, zones and hosts that have a node that stays.
+    regions: usize,
     zones: usize,
     hosts: usize,
+    /// Whether the home region is one of them.
+    has_home: bool,
     plan: Plan,
 }
 
@@ -180,8 +191,10 @@ pub fn plan<'a>(
         ids: IdGenerator::new(unix_ms),
         spares: Spares::default(),
         starting_spares: Vec::new(),
+        has_home: staying().any(|node| node.facts.is_at_home),
+        regions: staying().map(Node::region).collect::<BTreeSet<_>>().len(),
         zones: staying()
-            .map(|node| node.facts.zone)
+            .map(|node| node.facts.location)
             .collect::<BTreeSet<_>>()
             .len(),
         hosts: staying()
@@ -227,6 +240,8 @@ fn collect_shards<'a>(
         let (facts, is_draining) = (facts(id), goal.draining.contains(&id));
         let grace_ms = if is_draining {
             DRAINED_GRACE_MS
+        } else if facts.is_in_lost_region {
+            u64::MAX
         } else {
             goal.grace_ms
         };

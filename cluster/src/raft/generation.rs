@@ -118,6 +118,22 @@ impl RaftNode {
             || (tail.any(|entry| entry.data == data) && !test_disables(Rule::RequestsApplyOnce))
     }
 
+    /// Returns the lease limit as of the end of the log.
+    pub(crate) fn pending_lease_limit_ms(&self) -> Option<u64> {
+        let limits = self
+            .log()
+            .unapplied_entries()
+            .iter()
+            .filter_map(|entry| match read(entry) {
+                Ok(TailEntry::Request(Request {
+                    proposal: Proposal::Change(Change::RaiseLeaseLimit { limit_ms }),
+                    ..
+                })) => Some(limit_ms),
+                _ => None,
+            });
+        limits.max().max(self.state().topology.lease_limit_ms())
+    }
+
     /// Returns the shard and candidate of each unapplied promotion. Any of them may be committed.
     pub(crate) fn pending_promotions(&self) -> Vec<(ShardId, NodeId)> {
         let failover = |tail: TailEntry| {

@@ -46,6 +46,7 @@ const LEARNER_HEARTBEAT_TICKS: u64 = 20;
 /// Election timeouts are this many times longer in a very large cluster. The first still ends before the failure
 /// detector's timeout.
 const ELECTION_STRETCH: u64 = 3;
+const ELECTION_MS: u64 = rank::ELECTION_TICKS as u64 * crate::machine::TICK_MS;
 
 /// A Raft node with its in-memory log and applied state.
 pub(crate) struct RaftNode {
@@ -219,11 +220,17 @@ impl RaftNode {
         }
     }
 
-    pub(crate) fn tick(&mut self) {
+    /// Advances the clock. The election timeouts, and the steps between them, grow by at least `allowance_ms`; the
+    /// interval of the heartbeats stays the same.
+    pub(crate) fn tick(&mut self, allowance_ms: u64) {
         let (raft, conf) = (&self.node.raft, self.node.store().conf());
         let timeout = rank::timeout(&conf.voters, self.id, raft.leader_id, raft.term);
         self.node.raft.set_randomized_election_timeout(timeout);
-        if self.state().topology.is_very_large() && !self.ticks.is_multiple_of(ELECTION_STRETCH) {
+        let mut stretch = 1 + allowance_ms.div_ceil(ELECTION_MS);
+        if self.state().topology.is_very_large() {
+            stretch = stretch.max(ELECTION_STRETCH);
+        }
+        if !self.ticks.is_multiple_of(stretch) {
             let elapsed = &mut self.node.raft.election_elapsed;
             *elapsed = elapsed.saturating_sub(1);
         }

@@ -104,6 +104,8 @@ pub enum Change {
     },
     /// Changes the number of databases, or the kind of one.
     Database(DatabaseChange),
+    /// Lets voters grant leases of up to this length, unless the limit is already higher.
+    RaiseLeaseLimit { limit_ms: u64 },
 }
 
 impl Change {
@@ -119,6 +121,7 @@ impl Change {
             Change::SetClientAddress { .. } => Feature::ClientAddresses.version(),
             Change::Site { .. } => Feature::Sites.version(),
             Change::Database(_) => Feature::Databases.version(),
+            Change::RaiseLeaseLimit { .. } => Feature::Regions.version(),
             _ => ClusterVersion::BASE,
         }
     }
@@ -192,6 +195,10 @@ impl Topology {
             Change::Goal { change, at_ms } => self.change_goal(change, *at_ms),
             Change::Settings(update) => self.update_settings(update),
             Change::Database(change) => change.apply_to(self),
+            Change::RaiseLeaseLimit { limit_ms } => {
+                self.raise_lease_limit(*limit_ms);
+                Ok(())
+            }
             Change::AddSlots { node, slots } => self.add_slots(*node, slots),
             Change::DelSlots { slots } => self.shards.del_slots(slots),
             Change::FlushSlots { node } => self.flush_slots(*node),

@@ -27,6 +27,8 @@ pub(super) struct SerializedTopology {
     site: Option<Option<Box<Site>>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     databases: Option<Databases>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lease_limit_ms: Option<u64>,
 }
 
 impl From<Topology> for SerializedTopology {
@@ -34,7 +36,9 @@ impl From<Topology> for SerializedTopology {
         let mut managed = Some(topology.managed).filter(|it| *it != Managed::default());
         let site = managed.as_mut().and_then(|managed| managed.site.take());
         let databases = managed.as_ref().map(|managed| managed.databases.clone());
-        let databases = databases.filter(|it| *it != Databases::default());
+        let lease_limit_ms = managed.as_ref().and_then(|managed| managed.lease_limit_ms);
+        let databases =
+            databases.filter(|it| *it != Databases::default() || lease_limit_ms.is_some());
         SerializedTopology {
             cluster: topology.cluster,
             current_epoch: topology.current_epoch,
@@ -45,6 +49,7 @@ impl From<Topology> for SerializedTopology {
             layout: Some(topology.layout).filter(|it| it.is_some() || managed.is_some()),
             site: Some(site).filter(|it| it.is_some() || databases.is_some()),
             databases,
+            lease_limit_ms,
             managed,
         }
     }
@@ -60,7 +65,7 @@ impl TryFrom<SerializedTopology> for Topology {
         if !managed.databases.is_valid() {
             return Err("a database is out of range".to_owned());
         }
-        let topology = Topology {
+        let mut topology = Topology {
             cluster: image.cluster,
             current_epoch: image.current_epoch,
             next_raft_id: image.next_raft_id,
@@ -70,6 +75,9 @@ impl TryFrom<SerializedTopology> for Topology {
             layout: image.layout.flatten(),
             managed,
         };
+        if let Some(limit_ms) = image.lease_limit_ms {
+            topology.raise_lease_limit(limit_ms);
+        }
         topology.check()?;
         Ok(topology)
     }

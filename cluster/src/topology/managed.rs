@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{ClientAddress, Databases, Goal, Migrations, Settings, Site, Topology};
+use crate::failover::{LEASE_MAX_MS, LEASE_MS};
 use crate::id::NodeId;
 use crate::version::ClusterVersion;
 
@@ -29,6 +30,9 @@ pub(super) struct Managed {
     /// Serialized after `site`.
     #[serde(skip)]
     pub(super) databases: Databases,
+    /// Serialized after `databases`.
+    #[serde(skip)]
+    pub(super) lease_limit_ms: Option<u64>,
 }
 
 impl Managed {
@@ -51,6 +55,17 @@ impl Topology {
         self.managed.version = self.managed.version.max(version);
     }
 
+    /// Returns the length of the longest lease that a voter may grant, if a deployment with regions has recorded one.
+    pub fn lease_limit_ms(&self) -> Option<u64> {
+        self.managed.lease_limit_ms
+    }
+
+    /// The limit never falls, because a node that waits for it cannot know which earlier limit a lease was granted under.
+    pub(super) fn raise_lease_limit(&mut self, limit_ms: u64) {
+        let limit_ms = limit_ms.clamp(LEASE_MS, LEASE_MAX_MS);
+        self.managed.lease_limit_ms = self.managed.lease_limit_ms.max(Some(limit_ms));
+    }
+
     /// Stops moving and deleting keys until an operator has checked the cluster. Called when CLUSTER FAILOVER TAKEOVER
     /// without a quorum may have discarded committed entries.
     pub(crate) fn suspend_resharding(&mut self) {
@@ -62,5 +77,40 @@ impl Topology {
             self.managed.goal_revision += 1;
         }
         self.managed.migrations.reconcile(&self.shards);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::failover::tests::plan::{node, shard};
+    use crate::id::ClusterId;
+    use crate::topology::{Address, Admission, Change, Kind};
+
+    #[test]
+    fn the_lease_limit_only_grows_and_keeps_its_bytes_of_cluster_version_18() {
+        let admission = Admission {
+            node: node(0),
+            join_seq: 0,
+            kind: Kind::Data,
+            address: Address {
+                ip: None,
+                port: 7000,
+                bus_port: 17000,
+                hostname: String::new(),
+                tls_port: 0,
+            },
+        };
+        let mut topology = Topology::single_node(ClusterId::new([9; 20]), shard(0), admission);
+        let changes = [1500, 1000].map(|limit_ms| Change::RaiseLeaseLimit { limit_ms });
+        for change in &changes {
+            topology.apply(change).unwrap();
+            topology.raise_version(change.version());
+        }
+        assert_eq!(topology.lease_limit_ms(), Some(1500));
+        let stored = (changes, topology);
+        let golden = include_bytes!("../../../tests/data/golden/lease-limit-18.msgpack");
+        assert_eq!(rmp_serde::to_vec(&stored).unwrap(), golden);
+        assert_eq!(rmp_serde::from_slice(golden).ok(), Some(stored));
     }
 }

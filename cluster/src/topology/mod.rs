@@ -47,7 +47,8 @@ pub use migration::{
     MigrationSide, Migrations,
 };
 pub use settings::{
-    Setting, SettingKey, SettingKind, SettingValue, Settings, SettingsDigest, SettingsUpdate,
+    HOME_REGION, Setting, SettingKey, SettingKind, SettingValue, Settings, SettingsDigest,
+    SettingsUpdate,
 };
 pub use shard::{ExternalPrimary, Shard};
 pub use shards::{Shards, SlotOperation};

@@ -1,17 +1,18 @@
-//! Distributes the replicas of a new or restored cluster over availability zones.
+//! Distributes the replicas of a new or restored cluster over regions and availability zones.
 //!
-//! Zones are not in the Raft log, so the layout cannot use them when it is applied. The Raft leader therefore assigns
+//! Those are not in the Raft log, so the layout cannot use them when it is applied. The Raft leader therefore assigns
 //! the other replicas before it admits the last node, for which the layout then has only one shard left.
 
 use std::net::IpAddr;
 
 use super::{Admission, Change, Kind, Layout, Topology};
 use crate::id::NodeId;
+use crate::location::Location;
 
 #[derive(Debug, Clone, Copy)]
 struct Placed<'a> {
     id: NodeId,
-    zone: &'a str,
+    location: &'a Location,
     host: Option<IpAddr>,
 }
 
@@ -32,11 +33,11 @@ impl Topology {
     pub(crate) fn next_pairing<'a>(
         &self,
         joiner: &Admission,
-        zone_of: impl Fn(NodeId) -> Option<&'a str>,
+        location_of: impl Fn(NodeId) -> Option<&'a Location>,
     ) -> Option<Change> {
         let placed = |id, host| Placed {
             id,
-            zone: zone_of(id).unwrap_or_default(),
+            location: location_of(id).unwrap_or(Location::UNSPECIFIED),
             host,
         };
         let mut members = Vec::from_iter(self.members.iter().filter(|it| it.1.kind == Kind::Data));
@@ -64,7 +65,7 @@ impl Topology {
     pub(crate) fn next_restored_pairing<'a>(
         &self,
         layout: Layout,
-        zone_of: impl Fn(NodeId) -> Option<&'a str>,
+        location_of: impl Fn(NodeId) -> Option<&'a Location>,
     ) -> Option<Change> {
         let has_slots = |node| {
             let shard = self
@@ -77,7 +78,7 @@ impl Topology {
         for (&id, member) in self.members.iter().filter(|it| it.1.kind == Kind::Data) {
             let node = Placed {
                 id,
-                zone: zone_of(id).unwrap_or_default(),
+                location: location_of(id).unwrap_or(Location::UNSPECIFIED),
                 host: member.address.ip,
             };
             if self.is_primary(id) && has_slots(id) {
@@ -118,13 +119,13 @@ fn exchange_replicas(shards: &mut [Vec<Placed<'_>>]) -> bool {
         Vec::from_iter(seats.flat_map(|(at, it)| (1..it.len()).map(move |seat| (at, seat))));
     let mut has_changed = false;
     for &(a, i) in &seats {
-        if overlap(&shards[a], i, shards[a][i]) == [0, 0] {
+        if overlap(&shards[a], i, shards[a][i]) == [0; 3] {
             continue;
         }
         for &(b, j) in seats.iter().filter(|(b, _)| *b != a) {
             let cost = |in_a, in_b| {
                 let (first, second) = (overlap(&shards[a], i, in_a), overlap(&shards[b], j, in_b));
-                [first[0] + second[0], first[1] + second[1]]
+                [0, 1, 2].map(|domain| first[domain] + second[domain])
             };
             let (first, second) = (shards[a][i], shards[b][j]);
             if cost(second, first) < cost(first, second) {
@@ -135,11 +136,14 @@ fn exchange_replicas(shards: &mut [Vec<Placed<'_>>]) -> bool {
     has_changed
 }
 
-/// Counts the nodes that would share a zone, and a host, with `node` at index `seat` of the shard.
-fn overlap(shard: &[Placed<'_>], seat: usize, node: Placed<'_>) -> [usize; 2] {
+/// Counts the nodes that would share a region, a zone and a host with `node` at index `seat` of the shard.
+fn overlap(shard: &[Placed<'_>], seat: usize, node: Placed<'_>) -> [usize; 3] {
     let peers = || shard[..seat].iter().chain(&shard[seat + 1..]);
     [
-        peers().filter(|it| it.zone == node.zone).count(),
+        peers()
+            .filter(|it| it.location.region == node.location.region)
+            .count(),
+        peers().filter(|it| it.location == node.location).count(),
         peers().filter(|it| it.host == node.host).count(),
     ]
 }
@@ -169,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn no_shard_has_two_nodes_in_a_zone_whatever_the_order_of_joining() {
+    fn no_shard_has_two_nodes_in_a_region_or_a_zone_whatever_the_order_of_joining() {
         for seed in 0..1200 {
             let mut random = IdGenerator::new(seed);
             let [primaries, replicas, extra, ..] = random.id();
@@ -178,10 +182,21 @@ mod tests {
                 replicas: u16::from(1 + replicas % 3),
             };
             let count = usize::from(layout.replicas + 1) + usize::from(extra % 2);
+            // With regions, every node has a separate zone, which says nothing about its region.
+            let has_regions = seed % 4 >= 2;
             let names = ["a", "b", "c", "d", "e"];
             let mut zones = Vec::from_iter((0..layout.nodes()).map(|it| names[it % count]));
             zones.sort_by_cached_key(|_| random.id());
             let zone_of = |node: NodeId| zones[usize::from(node.bytes()[0])];
+            let locations = Vec::from_iter(zones.iter().enumerate().map(|(number, &name)| {
+                if !has_regions {
+                    return Location::in_zone(name);
+                }
+                Location {
+                    region: name.to_owned(),
+                    zone: number.to_string(),
+                }
+            }));
             let shard = |number| ShardId::new([number; 20]);
             let mut topology =
                 Topology::single_node(ClusterId::new([9; 20]), shard(0), admission(0));
@@ -191,7 +206,7 @@ mod tests {
                 replicas: if is_restored { 0 } else { layout.replicas },
                 ..layout
             }));
-            let announced = |node| Some(zone_of(node));
+            let announced = |node: NodeId| locations.get(usize::from(node.bytes()[0]));
             for number in (1..).take(layout.nodes() - 1) {
                 let joiner = admission(number);
                 while topology.is_completed_by(&joiner)

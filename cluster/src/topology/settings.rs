@@ -20,6 +20,9 @@ const EXTENDED_UPDATE_BYTES_MAX: usize = EXTENDED_BYTES_MAX + BYTES_MAX;
 /// An upper bound on the encoded size of a setting without its name and value.
 const ENTRY_OVERHEAD: usize = 80;
 
+/// The one parameter that the control plane reads from the log itself.
+pub const HOME_REGION: &str = "cluster-home-region";
+
 /// The kind of object that a setting configures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SettingKind {
@@ -237,6 +240,12 @@ fn size(key: &SettingKey, value: Option<&SettingValue>) -> usize {
 impl Topology {
     pub fn settings(&self) -> &Arc<Settings> {
         &self.managed.settings
+    }
+
+    /// Returns the cluster-wide value of `cluster-home-region`, if it has one.
+    pub fn home_region(&self) -> Option<&str> {
+        let key = SettingKind::Parameter.key(HOME_REGION.as_bytes());
+        std::str::from_utf8(self.settings().get(&key)?.definition()?).ok()
     }
 
     pub(super) fn update_settings(&mut self, update: &SettingsUpdate) -> Result<(), Refusal> {

@@ -54,6 +54,8 @@ pub struct Peer {
     pub priority: u32,
     /// Whether the node has reported that its configuration forbids automatic promotion: `nofailover`.
     pub declines_promotion: bool,
+    /// Measured only in a deployment with regions, and only for the peers that this node pings.
+    pub round_trip_ms: Option<u64>,
 }
 
 impl Peer {

@@ -83,6 +83,8 @@ pub(crate) struct Lane {
     flight: Option<Flight>,
     written: Option<Position>,
     heard: Option<Position>,
+    /// Set if `heard` has advanced from this offset without a message.
+    quiet_from: Option<u64>,
     /// The sequence number of its last batch.
     sequence: u64,
 }
@@ -219,6 +221,7 @@ impl Lane {
             flight: None,
             written: None,
             heard: None,
+            quiet_from: None,
             sequence: 0,
         }
     }
@@ -322,6 +325,7 @@ impl Lane {
                 identity: client.identity.clone(),
                 written: self.written,
                 heard: self.heard,
+                quiet_from: self.quiet_from,
             };
             Attachment::new(routes.attach(self.shard, attach), is_home)
         });
@@ -360,6 +364,7 @@ impl Lane {
             .as_ref()
             .and_then(|attachment| attachment.history);
         self.heard = history.map(|history| Position { history, offset });
+        self.quiet_from = None;
     }
 
     /// Makes the next owner repeat all messages of the shard, which is new.
@@ -448,6 +453,7 @@ impl Lane {
             && let Some(heard) = &mut self.heard
         {
             // The owner has vouched for its earlier messages too.
+            self.quiet_from.get_or_insert(heard.offset);
             heard.offset = heard.offset.max(floor);
         }
         self.attachment = None;

@@ -29,6 +29,7 @@ use almandine_forwarding::wire::{Attach, AttachmentId, Batch};
 pub use self::output::{Piece, SHARED_BYTES_MIN};
 pub use self::relay::Relay;
 pub use self::scripts::ScriptPool;
+pub use self::stall::Timeouts;
 
 /// The topology as the entry node knows it, and its links to the owners.
 pub trait Routes {

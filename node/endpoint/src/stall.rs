@@ -7,6 +7,22 @@ const TIMED_OUT: &str =
     "TRYAGAIN No primary was reachable within endpoint-timeout. The request has not been applied.";
 const BACKOFF_MAX_MS: u64 = 32;
 
+/// How long the endpoint waits for a primary.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Timeouts {
+    /// `endpoint-timeout`.
+    pub request_ms: u64,
+    /// `cluster-region-failover-delay`, on a node that has a region.
+    pub region_delay_ms: Option<u64>,
+}
+
+impl Timeouts {
+    /// The longest outage that a connection's state must outlast. A failover to another region is still an ordinary one.
+    pub(crate) fn outage_ms(self) -> u64 {
+        self.request_ms + self.region_delay_ms.unwrap_or(0)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Stall {
     since_ms: Option<u64>,

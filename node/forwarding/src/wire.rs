@@ -23,7 +23,7 @@ pub type AttachmentId = u64;
 /// No attachment has the ID 0.
 pub const REVISION_QUERY: Request = Request::Interrupt(0);
 /// The latest revision of these messages.
-pub const REVISION: u8 = 2;
+pub const REVISION: u8 = 3;
 
 /// From the entry node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,6 +110,9 @@ pub struct Attach {
     pub written: Option<Position>,
     /// The session has received this shard's earlier messages.
     pub heard: Option<Position>,
+    /// Revision 3: none of those messages is after this offset, although the stream went on until `heard`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quiet_from: Option<u64>,
 }
 
 /// Requests in RESP. The owner may answer only the first ones.

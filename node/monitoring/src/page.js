@@ -221,6 +221,7 @@ const COLUMNS = [
   { name: 'Status', value: (it) => ['bad', 'warn', 'good'].indexOf(statusOf(it)[0]), cell: statusCell },
   { name: 'Role', value: roleOf },
   { name: 'Shard', value: (it) => (it.slots === null || isSpare(it) ? null : shardIndex(it)), cell: (i) => create('span', `dot ${shardColor(i)}`, `${i + 1}`) },
+  { name: 'Region', value: (it) => it.region },
   { name: 'Zone', value: (it) => it.zone },
   { name: 'Raft', value: (it) => it.vote },
   { name: 'Site link', value: (it) => it.summary?.site_link?.state, cell: (state) => create('span', `badge ${SITE_LINKS[state] ?? 'warn'}`, state) },
@@ -257,7 +258,7 @@ const renderNodes = ({ deployment: { nodes } }) => {
   )));
   const words = byId('filter').value.toLowerCase().split(/\s+/);
   const shown = nodes.filter((node) => {
-    const text = [withHost(node.address), roleOf(node), statusOf(node)[1], node.zone, node.vote].join(' ').toLowerCase();
+    const text = [withHost(node.address), roleOf(node), statusOf(node)[1], node.region, node.zone, node.vote].join(' ').toLowerCase();
     return words.every((word) => text.includes(word));
   });
   if (order) shown.sort(compareNodes);
@@ -268,6 +269,17 @@ const renderNodes = ({ deployment: { nodes } }) => {
   const silent = nodes.filter((node) => !node.summary).length;
   const count = shown.length < nodes.length ? `${shown.length} of ${nodes.length} match` : `${nodes.length}`;
   setText(byId('nodes-note'), silent > 0 ? `${count} · totals exclude ${silent} without metrics` : count);
+};
+
+const renderRegions = ({ deployment: { regions = [], away_from_home: away = [] } }) => {
+  byId('regions-section').hidden = regions.length === 0;
+  setText(byId('regions-note'), away.map(withHost).join('; '));
+  patch(byId('regions'), regions.map((it) => create('tr', '', ...[
+    it.home ? `${it.name} (home)` : it.name, `${it.running} of ${it.nodes}`, `${it.primaries}`, `${it.voters}`,
+    it.lag_ms === null ? '–' : `${it.lag_ms} ms`,
+    Object.entries(it.round_trips_ms).map(([name, ms]) => `${ms} ms to ${name}`).join(', ') || '–',
+    create('span', `badge ${it.loss_survived ? 'good' : 'warn'}`, it.loss_survived ? 'survived' : 'stops writes'),
+  ].map((cell) => create('td', '', cell)))));
 };
 
 const renderEvents = ({ deployment: { events } }) => {
@@ -344,7 +356,7 @@ const render = (status) => {
   setText(byId('address'), `Served by ${withHost(node.address)}`);
   setText(byId('version'), node.version);
   setText(byId('readiness'), ready.ok ? `This node is ready: ${ready.reason}` : `This node is not ready: ${ready.reason}`);
-  for (const section of [renderOverview, renderTotals, renderSite, renderTransfers, renderCharts, renderSlots, renderDatabases, renderNodes, renderEvents]) section(status);
+  for (const section of [renderOverview, renderTotals, renderSite, renderRegions, renderTransfers, renderCharts, renderSlots, renderDatabases, renderNodes, renderEvents]) section(status);
 };
 const setLinkState = (state, label) => {
   document.body.dataset.link = state;

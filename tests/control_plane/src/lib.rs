@@ -60,6 +60,7 @@ use almandine_cluster::machine::{Event, Proposal};
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::switches::{self, Rule, Switches};
 use almandine_cluster::topology::{Change, Kind};
+use almandine_cluster::view::Verdict;
 use almandine_storage::Rng;
 
 pub use self::losses::{Layout, LossReport, Outcome, Zones, lose_every_set_of_nodes};
@@ -255,8 +256,8 @@ fn run_schedule(seed: u64) -> Result<Stats, String> {
     world.heal();
     for host in 0..world.len() {
         for other in 0..world.len() {
-            let (node, is_silent) = (world.node_id(other), false);
-            world.notify(host, Event::Reachability { node, is_silent });
+            let (node, verdict) = (world.node_id(other), Verdict::Reachable);
+            world.notify(host, Event::Reachability { node, verdict });
         }
     }
     converge(&mut world)?;
@@ -403,8 +404,9 @@ fn disturb(world: &mut World, rng: &mut Rng) {
         18 => world.degrade(rng.below(1_500) as u64),
         19 | 20 => world.force(host, rng.below(4) == 0),
         21 => {
-            let (node, is_silent) = (world.node_id(other), rng.below(2) == 0);
-            world.notify(host, Event::Reachability { node, is_silent });
+            let node = world.node_id(other);
+            let verdict = [Verdict::Failed, Verdict::Reachable][rng.below(2)];
+            world.notify(host, Event::Reachability { node, verdict });
         }
         _ => world.notify(host, Event::HoldsKeys(rng.below(2) == 0)),
     }

@@ -3,6 +3,7 @@
 //! An impaired node is running but unable to serve.
 
 use almandine_cluster::failover::{Impairment, Settings, ShardSize, Timeout};
+use almandine_cluster::location::Location;
 use almandine_cluster::machine::{Event, Proposal};
 use almandine_cluster::slot::Slot;
 use almandine_cluster::topology::{Change, Kind};
@@ -124,8 +125,11 @@ fn serve(world: &mut World, rng: &mut Rng) -> Result<(), String> {
 pub(crate) fn announce_zones(world: &mut World, zone_of: impl Fn(usize) -> usize) {
     for host in 0..world.len() {
         for other in 0..world.len() {
-            let (node, zone) = (world.node_id(other), zone_of(other).to_string());
-            world.notify(host, Event::Zone { node, zone });
+            let (node, location) = (
+                world.node_id(other),
+                Location::in_zone(zone_of(other).to_string()),
+            );
+            world.notify(host, Event::Location { node, location });
         }
     }
 }

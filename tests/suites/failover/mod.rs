@@ -1,4 +1,5 @@
 //! What clients see during failovers.
 
 mod linearizability;
+pub(crate) mod regions;
 mod under_load;

@@ -288,3 +288,26 @@ fn reports_do_not_deadlock_with_cluster_commands() {
         }
     });
 }
+
+#[test]
+#[ignore = "needs Chromium"]
+fn the_console_shows_each_region_and_whether_its_loss_is_survived() {
+    let plan = Plan::new().mode(ClusterMode::Group);
+    let mut nodes = crate::failover::regions::start(plan, &["west", "east"], &[]);
+    let port = free_port().expect("a free port");
+    let witness = [
+        "--region",
+        "north",
+        "--witness",
+        "--http-port",
+        &port.to_string(),
+    ];
+    crate::fixture::join(&mut nodes, 0, &witness);
+    let mut browser = Browser::start();
+    browser.visit(&format!("http://{}/", localhost(port)));
+    wait_for_text(&mut browser, "#regions tr", "east (home)1 of 1");
+    wait_for_text(&mut browser, "#regions tr", "ms to westsurvived");
+    assert_fits(&mut browser);
+    nodes.kill(0);
+    wait_for_text(&mut browser, "#regions tr", "stops writes");
+}

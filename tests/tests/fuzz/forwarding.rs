@@ -129,6 +129,7 @@ fn requests() -> Vec<Request> {
                 identity,
                 written,
                 heard: None,
+                quiet_from: None,
             }),
         ),
         batch(Mode::Serial, None),
@@ -275,4 +276,21 @@ fn a_forgotten_receipt_never_proves_that_a_batch_has_not_run() {
     // A snapshot holds no receipts.
     receipts.restart(Some(100));
     assert_eq!(receipts.find(KEY, 9, 7), Lookup::Unknown);
+}
+
+#[test]
+fn the_field_of_revision_3_keeps_its_bytes() {
+    let mut requests = requests();
+    requests.retain_mut(|request| match request {
+        Request::Attach(_, attach) => {
+            (attach.heard, attach.quiet_from) = (attach.written, Some(5));
+            true
+        }
+        _ => false,
+    });
+    let golden = include_bytes!("../../data/golden/endpoint-revision-3.msgpack");
+    let mut encoded = Vec::new();
+    requests.iter().for_each(|it| encode(it, &mut encoded));
+    assert_eq!(encoded, golden);
+    assert_eq!(decode_all(golden).ok(), Some(requests));
 }

@@ -152,6 +152,7 @@ fn new_node(id: &str, address: Address, role: Role) -> Node {
         role,
         primary: None,
         slots: SlotSet::default(),
+        announced_region: None,
         zone: None,
         vote: None,
         is_suspected: false,
@@ -175,6 +176,12 @@ fn members(connection: &mut Connection) -> Result<Vec<Node>> {
         .with_context(|| {
             format!("{seed} is too old to list its members; give the address of an upgraded node")
         })?;
+    let regions = field(&reply, "regions").cloned().and_then(Value::elements);
+    let regions = Vec::from_iter(regions.iter().flatten().filter_map(Value::text));
+    let region_of = |id: &str| {
+        let mut pairs = regions.iter().filter_map(|line| line.split_once(' '));
+        pairs.find(|it| it.0 == id).map(|it| it.1.to_owned())
+    };
     let parse = |line: &Value| {
         let line = line.text()?;
         let (words, zone) = line.split_once(" zone=")?;
@@ -187,6 +194,7 @@ fn members(connection: &mut Connection) -> Result<Vec<Node>> {
             _ => Role::Witness,
         };
         Some(Node {
+            announced_region: region_of(id),
             zone: (!zone.is_empty()).then(|| zone.to_owned()),
             vote: Some(match vote {
                 _ if leader.as_deref() == Some(id) => Vote::Leader,

@@ -39,6 +39,8 @@ pub(crate) struct Node {
     pub(crate) primary: Option<String>,
     /// The slots of a primary. Outside a cluster it has all of them.
     pub(crate) slots: SlotSet,
+    /// Its region as the first node that was contacted knows it; see [`Node::region`].
+    announced_region: Option<String>,
     pub(crate) zone: Option<String>,
     /// `None` on a standalone node.
     pub(crate) vote: Option<Vote>,
@@ -71,6 +73,16 @@ impl PartialEq for Node {
 }
 
 impl Node {
+    /// Returns the region from the node's report, or else the last one that it has announced.
+    pub(crate) fn region(&self) -> Option<&str> {
+        let reported = self
+            .health
+            .region
+            .as_ref()
+            .and_then(|it| it.name.as_deref());
+        reported.or(self.announced_region.as_deref())
+    }
+
     /// Returns an INFO field.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.info.as_ref().ok()?.get(name)

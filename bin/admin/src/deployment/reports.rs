@@ -35,6 +35,7 @@ impl Deployment {
         let facts = |node: &Node| NodeFacts {
             id: node.id.parse().ok(),
             name: node.to_string(),
+            region: node.region().map(str::to_owned),
             zone: node.zone.clone(),
             role: node.role,
             primary: (node.primary.as_ref()).and_then(|id| self.index_of(id)),

@@ -20,7 +20,7 @@ pub struct Flags {
     /// The primary to demote, by address or ID. It can be omitted if there is one shard, or to promote wherever the primary is down
     #[arg(value_name = "PRIMARY")]
     from: Option<String>,
-    /// The replica to promote [default: the one with the best priority and the least lag]
+    /// The replica to promote [default: the one in the same region with the best priority and the least lag]
     #[arg(long, value_name = "REPLICA")]
     to: Option<String>,
     /// Promote the replica even if `almandine status` reports a defect that concerns it
@@ -195,6 +195,7 @@ impl Switchover {
             (
                 unfitness(deployment, &facts, replica).is_some(),
                 deployment.is_draining(replica),
+                replica.region() != primary.region(),
                 replica.number("slave_priority"),
                 Reverse(replica.offset()),
             )

@@ -52,14 +52,28 @@ fn outages(nodes: &[Node]) -> Vec<Outage> {
         name,
         nodes: select(nodes, is_lost).collect(),
     };
-    let zones = BTreeSet::from_iter(nodes.iter().filter_map(|it| it.zone.as_ref()));
+    let regions = BTreeSet::from_iter(nodes.iter().filter_map(Node::region));
+    let regions = (regions.into_iter())
+        .map(|name| outage(format!("region {name}"), &|it| it.region() == Some(name)));
+    let zone_of = |node: &Node| match node.region() {
+        Some(region) => Some(format!("{region}/{}", node.zone.as_ref()?)),
+        None => node.zone.clone(),
+    };
+    let zones = BTreeSet::from_iter(nodes.iter().filter_map(zone_of));
     let hosts = BTreeSet::from_iter(nodes.iter().map(|it| &it.address.host));
-    let zones = (zones.into_iter())
-        .map(|zone| outage(format!("zone {zone}"), &|it| it.zone.as_ref() == Some(zone)));
+    let zones = (zones.into_iter()).map(|zone| {
+        outage(format!("zone {zone}"), &|it| {
+            zone_of(it).as_ref() == Some(&zone)
+        })
+    });
     let hosts = (hosts.into_iter())
         .map(|host| outage(format!("host {host}"), &|it| it.address.host == *host));
     let replicas = outage("all replicas".to_owned(), &|it| it.role == Role::Replica);
-    let all = [replicas].into_iter().chain(zones).chain(hosts);
+    let all = [replicas]
+        .into_iter()
+        .chain(regions)
+        .chain(zones)
+        .chain(hosts);
     all.filter(|it| it.nodes.len() > 1).collect()
 }
 

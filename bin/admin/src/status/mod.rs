@@ -3,6 +3,7 @@
 mod fits;
 pub(crate) mod history;
 mod losses;
+mod regions;
 mod report;
 mod site;
 mod tolerance;
@@ -36,7 +37,7 @@ pub struct Flags {
     /// Print JSON
     #[arg(long)]
     json: bool,
-    /// Wait up to this long for the deployment to be healthy
+    /// Wait up to this long for the deployment to be healthy, and for its primaries to move to a new home region
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     wait: u32,
     /// Ignore parameters that differ between nodes, and what the standby lacks, as during a rolling change
@@ -87,7 +88,7 @@ fn read(flags: &Flags) -> Result<Report> {
             || Instant::now() >= deadline
             || result
                 .as_ref()
-                .is_ok_and(|report| report.health == Health::Healthy)
+                .is_ok_and(|report| report.health == Health::Healthy && !report.is_moving_home)
         {
             return result;
         }
@@ -101,7 +102,12 @@ fn print(report: &Report) {
         "VOTE",
     ];
     output::line(format_args!("{}: {}\n", report.health, report.summary));
-    output::line(output::table(&HEADER, report.nodes.iter().map(cells)));
+    let header = HEADER.map(|name| match name {
+        "ZONE" if !report.regions.is_empty() => "REGION/ZONE",
+        name => name,
+    });
+    output::line(output::table(&header, report.nodes.iter().map(cells)));
+    regions::print(&report.regions);
     if !report.databases.is_empty() {
         output::line(format_args!("\n{}", DatabaseRow::table(&report.databases)));
     }
@@ -187,7 +193,10 @@ fn cells(row: &NodeRow) -> Vec<String> {
         )),
         Some(row.state.to_string()),
         row.slots.map(|slots| slots.to_string()),
-        row.zone.clone(),
+        match (&row.region, &row.zone) {
+            (Some(region), Some(zone)) => Some(format!("{region}/{zone}")),
+            (region, zone) => region.clone().or_else(|| zone.clone()),
+        },
         row.version.clone(),
         row.lag_bytes.map(output::bytes),
         row.keys.map(|keys| keys.to_string()),

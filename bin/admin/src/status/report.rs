@@ -3,7 +3,7 @@
 use std::fmt;
 
 pub(crate) use almandine_cluster::health::Health;
-use almandine_cluster::health::{Assessment, Facts};
+use almandine_cluster::health::{Assessment, Facts, Region};
 use serde::Serialize;
 
 use super::site::{self, SiteReport};
@@ -32,6 +32,10 @@ pub(crate) struct Report {
     pub(crate) nodes: Vec<NodeRow>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) databases: Vec<DatabaseRow>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) regions: Vec<Region>,
+    #[serde(skip)]
+    pub(crate) is_moving_home: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -46,6 +50,8 @@ pub(crate) struct NodeRow {
     pub(crate) is_drained: bool,
     pub(crate) primary: Option<Address>,
     pub(crate) slots: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) region: Option<String>,
     pub(crate) zone: Option<String>,
     pub(crate) version: Option<String>,
     pub(crate) lag_bytes: Option<u64>,
@@ -133,6 +139,8 @@ impl Report {
                 .collect(),
             warnings,
             databases: deployment.databases_in_use(),
+            regions: Region::all(facts),
+            is_moving_home: facts.is_moving_home(),
             nodes: deployment
                 .nodes
                 .iter()
@@ -187,6 +195,7 @@ fn row(deployment: &Deployment, node: &Node) -> NodeRow {
             .map(|primary| primary.address.clone()),
         slots: (deployment.mode == Mode::Cluster && node.role == Role::Primary)
             .then(|| node.slots.len()),
+        region: node.region().map(str::to_owned),
         zone: node.zone.clone(),
         version: node.get("almandine_version").map(str::to_owned),
         lag_bytes: deployment.lag(node),

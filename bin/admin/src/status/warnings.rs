@@ -160,7 +160,7 @@ impl Checks<'_> {
         let confined = list(deployment.primaries().filter(|primary| {
             let shares_zone = deployment
                 .replicas_of(primary)
-                .map(|it| it.zone == primary.zone);
+                .map(|it| it.zone == primary.zone && it.region() == primary.region());
             zones.len() > 1 && primary.zone.is_some() && shares_zone.min() == Some(true)
         }));
         if !confined.is_empty() {

@@ -254,7 +254,8 @@ impl Failover {
         let table = &mut self.detector.gossip;
         if now >= table.next_update_at {
             table.next_update_at = now + PING_MS;
-            table.update(&self.detector.peer_states, |node| self.planning.zone(node));
+            let zone_of = |node| self.local.location(node).map(|it| it.zone.as_str());
+            table.update(&self.detector.peer_states, zone_of);
         }
         let revision = self.local.seq_no(table.revision);
         let known = since.filter(|it| it.incarnation == revision.incarnation);

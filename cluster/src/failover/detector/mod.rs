@@ -4,7 +4,9 @@
 //! only pings us is judged by its pings.
 //!
 //! An explicit `cluster-node-timeout` is used as is. Otherwise the timeout adapts to heartbeat jitter, from
-//! [`FLOOR_MS`] up to that parameter's default. A lost link alone causes no suspicion, but shortens the timeout by a
+//! [`FLOOR_MS`] up to that parameter's default. Between regions the floor is higher; see `round_trip.rs`.
+//!
+//! A lost link alone causes no suspicion, but shortens the timeout by a
 //! quarter (to 300 ms at the floor), because a live peer reconnects at once. A node that has never responded gets
 //! `cluster-node-timeout`, or [`FLOOR_MS`] from the loss of its link. A node whose process is known to have exited is
 //! suspected immediately; see `process_exit.rs`.
@@ -12,12 +14,17 @@
 //! A primary *claims* (requests) its lease in each ping.
 
 mod gossip;
+mod intervals;
 mod peer_selection;
+mod round_trip;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::gossip::Gossip;
 use self::gossip::{Hearsay, Polling, Table};
+use self::intervals::HeartbeatIntervals;
+pub(super) use self::round_trip::ALLOWANCE_MAX_MS;
+use self::round_trip::{Distances, RoundTrip};
 use super::{DataState, Failover, Now, PING_MS, Report, Settings, Timeout, VoterSets};
 use crate::id::NodeId;
 use crate::view::{Peer, Verdict};
@@ -39,29 +46,6 @@ const STALL_MS: u64 = 200;
 const STALE_MS: u64 = 1000;
 /// A primary that has claimed its lease for this long has reached every voter that can hear it.
 const ESTABLISHED_MS: u64 = 1000;
-/// The adaptive timeout is the mean interval plus this many mean deviations.
-const DEVIATIONS: u64 = 8;
-
-/// Smoothed mean and deviation of heartbeat intervals, in 1/16 ms.
-#[derive(Debug, Clone, Copy, Default)]
-struct HeartbeatIntervals {
-    mean: u64,
-    deviation: u64,
-}
-
-impl HeartbeatIntervals {
-    /// Adds a sample, using TCP's RTT estimator (Jacobson 1988).
-    fn add(&mut self, gap_ms: u64) {
-        let gap = gap_ms * 16;
-        let deviation = gap.abs_diff(self.mean);
-        self.mean = (self.mean * 15 + gap) / 16;
-        self.deviation = (self.deviation * 15 + deviation) / 16;
-    }
-
-    fn limit_ms(self) -> u64 {
-        (self.mean + DEVIATIONS * self.deviation) / 16
-    }
-}
 
 /// Why pings are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,6 +77,7 @@ struct PeerState {
     /// The peer's incarnation at the last heartbeat.
     incarnation: u64,
     gaps: HeartbeatIntervals,
+    round_trip: RoundTrip,
     lost_at: Option<u64>,
     is_suspected: bool,
     /// Whether its process is known to have exited, with no heartbeat since.
@@ -131,7 +116,7 @@ impl PeerState {
         std::mem::take(&mut self.is_suspected)
     }
 
-    fn is_timed_out(&self, now: u64, settings: &Settings) -> bool {
+    fn is_timed_out(&self, now: u64, settings: &Settings, allowance_ms: u64) -> bool {
         let cap = settings.node_timeout_ms.max(CAP_MIN_MS);
         let silence = now.saturating_sub(self.last_seen_at);
         if settings.timeout == Timeout::Fixed {
@@ -141,8 +126,8 @@ impl PeerState {
             LARGE_FLOOR_MS
         } else {
             FLOOR_MS
-        }
-        .min(cap);
+        };
+        let floor = (floor + allowance_ms).min(cap);
         let (limit, unlinked_limit) = match self.has_responded {
             true => {
                 let limit = self.gaps.limit_ms().clamp(floor, cap);
@@ -178,6 +163,7 @@ pub(super) struct Detector {
     has_changed: bool,
     /// Whether the verdicts must be recomputed.
     verdicts_dirty: bool,
+    distances: Distances,
     gossip: Table,
     /// `None` unless this node is a learner with peers that it need not monitor.
     polling: Option<Polling>,
@@ -215,6 +201,11 @@ impl Detector {
     pub(super) fn verdict(&self, node: NodeId) -> Verdict {
         let peer = self.peer_states.get(&node);
         peer.map_or(Verdict::Reachable, |peer| peer.view.verdict)
+    }
+
+    /// Returns when the verdict on the node last changed, or 0 if it never has.
+    pub(super) fn verdict_at(&self, node: NodeId) -> u64 {
+        self.peer_states.get(&node).map_or(0, |it| it.verdict_at)
     }
 
     /// The members that a majority of the voters suspects, and for how long.
@@ -446,6 +437,10 @@ impl Detector {
         {
             peer.last_pong = Some((cycle, report.data));
         }
+        if let Some(sent_at) = self.distances.sent_at(cycle) {
+            peer.round_trip.add(now.ms.saturating_sub(sent_at));
+            peer.view.round_trip_ms = peer.round_trip.estimate_ms();
+        }
         peer.view.ping_sent_ms = 0;
         peer.view.pong_received_ms = now.unix_ms;
         if peer.is_pinged {
@@ -491,15 +486,16 @@ impl Detector {
     /// Suspects the peers that have timed out.
     pub(super) fn check_timeouts(&mut self, now: u64, settings: &Settings) {
         for node in self.monitored.union(&self.accusers) {
+            let allowance_ms = self.allowance_ms(*node);
             let Some(peer) = self.peer_states.get_mut(node) else {
                 continue;
             };
             let is_new = peer.is_monitored && !peer.is_suspected;
-            if is_new && peer.is_timed_out(now, settings) {
+            if is_new && peer.is_timed_out(now, settings, allowance_ms) {
                 peer.is_suspected = true;
                 self.has_changed = true;
             }
-            if !peer.suspects.is_empty() && now >= peer.reported_at + STALE_MS {
+            if !peer.suspects.is_empty() && now >= peer.reported_at + STALE_MS + allowance_ms {
                 // Expire stale suspicions.
                 peer.suspects.clear();
                 self.verdicts_dirty = true;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{Detector, HeartbeatIntervals, LARGE_FLOOR_MS, PeerState};
 use crate::failover::{Effect, LocalView, Now, TwoNodePolicy};
 use crate::id::NodeId;
+use crate::view::Verdict;
 
 /// Maximum age of a responsive node's last report.
 const FRESH_MS: u64 = 400;
@@ -156,6 +157,14 @@ impl Detector {
     /// Returns whether a node has reported recently and is not suspected.
     pub(in crate::failover) fn is_responsive(&self, node: NodeId, now: u64) -> bool {
         self.is_fresh(node, now, FRESH_MS) && !self.suspects_node(node)
+    }
+
+    /// Whether a voter reports that it cannot reach a member, which this node reaches and which has not failed.
+    pub(in crate::failover) fn sees_both_sides_of_cut(&self) -> bool {
+        let accusers = self.accusers.iter();
+        let accusers = accusers.filter_map(|node| self.peer_states.get(node));
+        let mut accused = accusers.flat_map(|peer| &peer.suspects);
+        accused.any(|&node| self.verdict(node) == Verdict::Reachable && self.is_reachable(node))
     }
 
     /// Returns whether all other voters are suspected and the policy allows serving without them.

@@ -18,9 +18,9 @@ fn restart_gap_does_not_inflate_timeout() {
             peer.record_heartbeat(1, cycle * 100);
         }
         peer.record_heartbeat(incarnation, 8000);
-        assert!(!peer.is_timed_out(8000 + limit - 1, &adaptive(2000)));
+        assert!(!peer.is_timed_out(8000 + limit - 1, &adaptive(2000), 0));
         assert_eq!(
-            peer.is_timed_out(8000 + 400, &adaptive(2000)),
+            peer.is_timed_out(8000 + 400, &adaptive(2000), 0),
             incarnation == 2
         );
     }
@@ -35,7 +35,7 @@ fn timeout_adapts_to_jitter() {
         peer.record_heartbeat(1, now);
     }
     let is_timed_out = |peer: &PeerState, silence: u64| {
-        peer.is_timed_out(peer.last_seen_at + silence, &adaptive(2000))
+        peer.is_timed_out(peer.last_seen_at + silence, &adaptive(2000), 0)
     };
     assert!(!is_timed_out(&peer, 399) && is_timed_out(&peer, 400));
     for turn in 0..50 {
@@ -52,7 +52,7 @@ fn timeout_adapts_to_jitter() {
         "the timeout is capped at cluster-node-timeout"
     );
     assert!(
-        peer.is_timed_out(peer.last_seen_at + 300, &adaptive(300))
+        peer.is_timed_out(peer.last_seen_at + 300, &adaptive(300), 0)
             && is_timed_out(&PeerState::default(), 2000)
     );
 }
@@ -60,9 +60,13 @@ fn timeout_adapts_to_jitter() {
 #[test]
 fn lost_link_shortens_timeout_before_first_heartbeat() {
     let mut peer = PeerState::default();
-    assert!(!peer.is_timed_out(1999, &adaptive(2000)) && peer.is_timed_out(2000, &adaptive(2000)));
+    assert!(
+        !peer.is_timed_out(1999, &adaptive(2000), 0) && peer.is_timed_out(2000, &adaptive(2000), 0)
+    );
     peer.lost_at = Some(100);
-    assert!(!peer.is_timed_out(499, &adaptive(2000)) && peer.is_timed_out(500, &adaptive(2000)));
+    assert!(
+        !peer.is_timed_out(499, &adaptive(2000), 0) && peer.is_timed_out(500, &adaptive(2000), 0)
+    );
 }
 
 #[test]
@@ -72,10 +76,12 @@ fn a_lost_link_shortens_the_wait_by_a_quarter() {
         peer.record_heartbeat(1, cycle * 100);
     }
     peer.lost_at = Some(5050);
-    assert!(!peer.is_timed_out(5349, &adaptive(2000)) && peer.is_timed_out(5350, &adaptive(2000)));
+    assert!(
+        !peer.is_timed_out(5349, &adaptive(2000), 0) && peer.is_timed_out(5350, &adaptive(2000), 0)
+    );
     peer.record_heartbeat(1, 5340);
     assert!(
-        !peer.is_timed_out(5600, &adaptive(2000)),
+        !peer.is_timed_out(5600, &adaptive(2000), 0),
         "a heartbeat arrived after the link was lost"
     );
 }

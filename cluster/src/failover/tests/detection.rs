@@ -186,6 +186,7 @@ fn messages_round_trip() {
         }),
         Message::Pong(Pong {
             ping_seq: attempt,
+            lease_ms: None,
             is_lease_granted: true,
             report,
         }),

@@ -119,7 +119,10 @@ fn zones_and_offsets_reach_learners() {
     let mut world = healthy_cluster(&[2; 5], 0);
     for zone in ["a", "b", ""] {
         for voter in 0..5 {
-            world.deliver(voter, Event::Zone(node(9), zone.to_owned()));
+            world.deliver(
+                voter,
+                Event::Location(node(9), crate::location::Location::in_zone(zone)),
+            );
         }
         world.run_until(1_000, |world| {
             world.hosts[6]

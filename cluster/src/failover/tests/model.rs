@@ -112,6 +112,7 @@ impl World {
             voter_sets: host.voter_sets.clone(),
             leader: host.leader.map(|leader| self.hosts[leader].node),
             is_current: host.is_current,
+            pending_lease_limit_ms: None,
             pending_demotions: BTreeSet::new(),
         };
         self.deliver(number, Event::LogChanged(log_view));

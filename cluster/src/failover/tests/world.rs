@@ -320,6 +320,9 @@ impl World {
             | Effect::Retained(..)
             | Effect::Synced(_)
             | Effect::Reachability { .. }
+            | Effect::Allowance(_)
+            | Effect::KeepLeadership
+            | Effect::TransferLeadership(_)
             | Effect::Remove(_) => {}
             Effect::Zones(zones) => self.hosts[number].zones.extend(zones),
             Effect::Propose(change) => self.propose(number, change),

@@ -523,7 +523,7 @@ impl Net {
     /// Tells node 1 whether node 2 is unreachable.
     fn report_second(&mut self, is_silent: bool) {
         let (first, node) = (node(1), node(2));
-        self.event(first, Event::Reachability { node, is_silent });
+        self.event(first, super::reachability(node, is_silent));
     }
 }
 

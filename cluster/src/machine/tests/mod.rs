@@ -554,11 +554,7 @@ fn dead_voter_is_replaced_by_reachable_learner() {
     net.down.insert(gone);
     let set_silent = |net: &mut Net, is_silent| {
         for number in (1..=4).filter(|&number| node(number) != gone) {
-            let node = gone;
-            net.event(
-                super::tests::node(number),
-                Event::Reachability { node, is_silent },
-            );
+            net.event(node(number), reachability(gone, is_silent));
         }
     };
     set_silent(&mut net, true);
@@ -583,4 +579,14 @@ fn dead_voter_is_replaced_by_reachable_learner() {
     set_silent(&mut net, false);
     net.tick(200);
     assert!(net.machine(leader).voters().voters.contains(&gone));
+}
+
+/// Returns the failure detector's report that a quorum has lost `node`, or reaches it again.
+fn reachability(node: NodeId, is_silent: bool) -> Event {
+    let verdict = if is_silent {
+        crate::view::Verdict::Failed
+    } else {
+        crate::view::Verdict::Reachable
+    };
+    Event::Reachability { node, verdict }
 }

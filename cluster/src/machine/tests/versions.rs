@@ -101,13 +101,7 @@ fn down_member_blocks_only_the_first_use() {
     for expected in [Err(Refusal::NeedsUpgrade(node(other))), Ok(Applied::Done)] {
         net.announce_versions(None);
         net.event(node(leader), Event::LinkLost { node: node(other) });
-        net.event(
-            node(leader),
-            Event::Reachability {
-                node: node(other),
-                is_silent: true,
-            },
-        );
+        net.event(node(leader), super::reachability(node(other), true));
         assert_eq!(net.propose(follower, declare()), expected);
         net.announce_versions(None);
         net.propose(follower, declare()).unwrap();
@@ -172,13 +166,7 @@ fn short_outage_gives_spares_no_vote() {
     let before = net.stable_voters();
     let leader = before.leader.unwrap();
     let follower = *before.voters.iter().find(|&&it| it != leader).unwrap();
-    net.event(
-        leader,
-        Event::Reachability {
-            node: follower,
-            is_silent: true,
-        },
-    );
+    net.event(leader, super::reachability(follower, true));
     net.tick(100);
     assert_eq!(net.machine(1).voters(), before);
 }

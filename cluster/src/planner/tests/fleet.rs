@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::super::{Health, NodeFacts, Plan, plan};
 use crate::failover::tests::plan::{node, shard};
 use crate::id::{ClusterId, NodeId, ShardId};
+use crate::location::Location;
 use crate::refusal::Refusal;
 use crate::slot::SLOTS;
 use crate::topology::tests::random::Rng;
@@ -60,7 +61,12 @@ impl Fleet {
         fleet
     }
 
-    pub(super) fn add(&mut self, zone: &'static str, host: u8) -> NodeId {
+    pub(super) fn add(&mut self, zone: &str, host: u8) -> NodeId {
+        self.add_at(Location::in_zone(zone), host)
+    }
+
+    /// The region `home` is the home region.
+    pub(super) fn add_at(&mut self, location: Location, host: u8) -> NodeId {
         let number = self.facts.len();
         self.topology.admit(shard(number), admission(number, host));
         self.facts.insert(
@@ -69,7 +75,9 @@ impl Fleet {
                 has_unowned_keys: false,
                 is_saving: false,
                 health: Health::Starting,
-                zone,
+                is_in_lost_region: false,
+                is_at_home: location.region == "home",
+                location: Box::leak(Box::new(location)),
                 is_voter: false,
                 is_promotable: true,
                 write_quorum: 1,

@@ -136,6 +136,44 @@ fn replica_moves_to_a_new_zone() {
 }
 
 #[test]
+fn each_shard_gets_a_copy_in_each_region_and_first_in_the_home_region() {
+    let add = |fleet: &mut Fleet, region: &str, number: u8| {
+        let (region, zone) = (region.to_owned(), number.to_string());
+        fleet.add_at(crate::location::Location { region, zone }, number)
+    };
+    for (replicas, expected) in [(1, &["", "home"][..]), (2, &["", "away", "home"])] {
+        let mut fleet = Fleet::new(2 * (1 + replicas), 2, replicas as u16);
+        for (region, number) in ["away", "away", "away", "home", "home"]
+            .into_iter()
+            .zip(1..)
+        {
+            add(&mut fleet, region, number);
+        }
+        fleet.converge();
+        let shards = fleet.topology.shards().iter();
+        for (&id, _) in shards.filter(|(_, shard)| !shard.slots.is_empty()) {
+            let members = fleet.members_of(id).into_iter();
+            let mut regions = Vec::from_iter(members.map(|it| &fleet.facts[&it].location.region));
+            regions.sort();
+            assert_eq!(regions, expected);
+        }
+    }
+}
+
+#[test]
+fn the_nodes_of_a_lost_region_are_not_replaced() {
+    let mut fleet = Fleet::new(3, 1, 1);
+    fleet.set_health(node(1), DEAD);
+    assert_eq!(fleet.plan().steps.len(), 1);
+    (fleet.facts.entry(node(1))).and_modify(|it| it.is_in_lost_region = true);
+    let plan = fleet.plan();
+    assert!(
+        plan.steps.is_empty() && plan.removals.is_empty(),
+        "{plan:?}"
+    );
+}
+
+#[test]
 fn draining_replica_that_never_syncs_is_replaced() {
     let mut fleet = Fleet::new(3, 1, 1);
     fleet.set_health(node(1), Health::Starting);

@@ -1,6 +1,4 @@
-//! The `replication-group` parameter.
-//!
-//! Clients use it like a standalone server.
+//! The names of replication groups and of regions.
 
 use crate::params::kind::Kind;
 use crate::params::{ParamError, Params};
@@ -9,6 +7,18 @@ use crate::params::{ParamError, Params};
 pub const DEFAULT: &str = "mymaster";
 /// Maximum name length in bytes.
 const LENGTH_MAX: usize = 64;
+
+/// Both kinds of name appear in lists that clients split at spaces and commas.
+fn is_plain(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    name.len() <= LENGTH_MAX && name.bytes().all(is_allowed)
+}
+
+pub(super) fn check_region(name: &str) -> Result<(), ParamError> {
+    const RULE: &str =
+        "region name must be at most 64 letters, digits, dashes, underscores or dots";
+    is_plain(name).then_some(()).ok_or(ParamError::new(RULE))
+}
 
 /// A group name, or empty if the node is not in a group.
 pub struct GroupName;
@@ -23,11 +33,7 @@ impl Kind for GroupName {
             [name] => name,
             _ => return Err(ParamError::WORD_COUNT),
         };
-        // The name appears in lists that clients split at spaces and commas.
-        let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.".contains(byte);
-        let name = std::str::from_utf8(name).ok();
-        let name = name.filter(|name| name.bytes().all(|byte| is_plain(&byte)));
-        let name = name.filter(|name| name.len() <= LENGTH_MAX);
+        let name = std::str::from_utf8(name).ok().filter(|name| is_plain(name));
         let error = ParamError::new(
             "group name must be at most 64 letters, digits, dashes, underscores or dots",
         );

@@ -462,6 +462,8 @@ impl Text {
     pub const HOSTNAME: Text = Text(check_hostname);
     /// A name without characters that would break CLUSTER NODES output.
     pub const NODE_NAME: Text = Text(check_node_name);
+    /// The name of a region.
+    pub const REGION: Text = Text(super::group_name::check_region);
     /// A template that uses only known `{variables}`.
     pub const PROCESS_TITLE: Text = Text(check_process_title);
 }

@@ -17,6 +17,7 @@ const NODE_SPECIFIC: &[&str] = &[
     "port",
     // `protected-mode` can make nodes reject each other on the cluster bus, so Raft could not commit a revert.
     "protected-mode",
+    "region",
     "replica-announce",
     "replica-priority",
     "tls-",

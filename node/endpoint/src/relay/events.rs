@@ -49,9 +49,12 @@ impl Relay {
                 if self.presence.is_spreading && routes.journals_messages() {
                     self.push_subscribed(bytes);
                 } else if !may_repeat
-                    || self
-                        .duplicates
-                        .admit(lane.shard, &bytes, now_ms + self.timeout_ms, routes)
+                    || self.duplicates.admit(
+                        lane.shard,
+                        &bytes,
+                        now_ms + self.timeouts.request_ms,
+                        routes,
+                    )
                 {
                     self.push(bytes);
                 }

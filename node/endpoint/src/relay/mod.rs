@@ -34,7 +34,7 @@ use crate::plan::Planner;
 use crate::scatter::Scatter;
 use crate::scripts::{ScriptPool, Scripts};
 use crate::session::Session;
-use crate::stall::{Errors, Stall};
+use crate::stall::{Errors, Stall, Timeouts};
 use crate::{Incident, Routes};
 
 const REFUSED: &str =
@@ -48,7 +48,7 @@ pub struct Relay {
     identity: Identity,
     policies: Rc<Policies>,
     limits: Limits,
-    timeout_ms: u64,
+    timeouts: Timeouts,
     phase: Phase,
     backlog: Backlog,
     half_close: HalfClose,
@@ -122,7 +122,7 @@ impl Relay {
             identity,
             policies,
             limits,
-            timeout_ms: 0,
+            timeouts: Timeouts::default(),
             phase: Phase::Open,
             backlog: Backlog::default(),
             half_close: HalfClose::default(),
@@ -149,16 +149,16 @@ impl Relay {
         self.backlog.receive(bytes);
     }
 
-    /// Sends what can be sent, and fails what has waited for `timeout_ms`. `unread` is the output that the client has
+    /// Sends what can be sent, and fails what has waited for too long. `unread` is the output that the client has
     /// yet to read. Returns when to call again even if nothing happens.
     pub fn advance(
         &mut self,
         now_ms: u64,
-        timeout_ms: u64,
+        timeouts: Timeouts,
         unread: usize,
         routes: &mut impl Routes,
     ) -> Option<u64> {
-        self.timeout_ms = timeout_ms;
+        self.timeouts = timeouts;
         self.release_events(now_ms, routes);
         self.follow_layout(routes);
         if self.presence.is_spreading {
@@ -170,9 +170,9 @@ impl Relay {
             return None;
         }
         self.maintain_presence(now_ms, routes);
-        [&self.stall, &self.presence.absence]
-            .into_iter()
-            .filter_map(|stall| stall.next_ms(now_ms, timeout_ms))
+        let absence = &self.presence.absence;
+        (self.stall.next_ms(now_ms, timeouts.request_ms).into_iter())
+            .chain(absence.next_ms(now_ms, self.absence_max_ms()))
             .chain(check_at_ms)
             .chain(self.duplicates.next_ms())
             .min()
@@ -213,7 +213,7 @@ impl Relay {
             return false;
         }
         self.stall.start(now_ms);
-        let is_overdue = self.stall.is_overdue(now_ms, self.timeout_ms);
+        let is_overdue = self.stall.is_overdue(now_ms, self.timeouts.request_ms);
         if is_overdue {
             routes.count(Incident::TimedOut);
             self.give_up(routes);

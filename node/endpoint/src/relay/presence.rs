@@ -29,7 +29,7 @@ pub(super) struct Presence {
 
 impl Relay {
     pub(super) fn login(&self, now_ms: u64) -> Login {
-        let is_recent = |at_ms| now_ms <= at_ms + self.timeout_ms;
+        let is_recent = |at_ms| now_ms <= at_ms + self.timeouts.outage_ms();
         let is_attached = self.lanes.iter().any(Lane::is_confirmed);
         match self.presence.is_logged_in {
             false => Login::Unknown,
@@ -117,7 +117,20 @@ impl Relay {
         }
     }
 
-    /// A client that listens is disconnected after `endpoint-timeout` without an owner, because no error would reach it.
+    /// Returns how long a client that listens may be without an owner.
+    pub(super) fn absence_max_ms(&self) -> u64 {
+        /// Longer than any outage, and safe to add to a time.
+        const UNLIMITED_MS: u64 = 365 * 86_400_000;
+        // A cache would stay stale meanwhile, and a new subscription holds the client's replies back.
+        let may_wait = self.session.options().tracker.is_none() && !self.presence.is_spreading;
+        match self.timeouts.region_delay_ms {
+            // The next owner delivers what a subscriber has missed, or closes the connection if it cannot.
+            Some(_) if may_wait => UNLIMITED_MS,
+            _ => self.timeouts.outage_ms(),
+        }
+    }
+
+    /// A client that listens is disconnected if it has no owner for too long, because no error would reach it.
     pub(super) fn maintain_presence(&mut self, now_ms: u64, routes: &mut impl Routes) {
         if self.presence.has_gap {
             return;
@@ -161,7 +174,12 @@ impl Relay {
             self.presence.absence.start(now_ms);
             // Requests in flight get their replies or errors first.
             let is_waiting = !self.presence.is_spreading && !self.backlog.is_empty();
-            if self.presence.absence.is_overdue(now_ms, self.timeout_ms) && !is_waiting {
+            if self
+                .presence
+                .absence
+                .is_overdue(now_ms, self.absence_max_ms())
+                && !is_waiting
+            {
                 self.phase = Phase::Closed;
             }
         }

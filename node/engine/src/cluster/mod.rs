@@ -150,6 +150,8 @@ pub struct ConfigStatus {
     pub peer_versions: BTreeMap<NodeId, ClusterVersion>,
     /// The availability zones that nodes have announced, directly or through a voter.
     pub zones: BTreeMap<NodeId, String>,
+    /// The regions that nodes have announced directly.
+    pub regions: BTreeMap<NodeId, String>,
     /// This primary of a replication group has received FAILOVER, and no replica has been promoted yet.
     pub is_switching: bool,
     /// How many FAILOVER commands `ConfigActor` has received.

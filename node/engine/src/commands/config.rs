@@ -5,6 +5,7 @@ use std::sync::mpsc;
 use almandine_acl::file;
 use almandine_catalog::params::{Change, Param, Params, TABLE, rewrite as conf};
 use almandine_catalog::{Args, CommandError};
+use almandine_cluster::topology::HOME_REGION;
 use almandine_datatypes::work;
 use almandine_storage::primitives::glob::Glob;
 
@@ -60,12 +61,16 @@ pub(super) type Assignment<'a> = (&'static Param, &'static str, &'a [u8]);
 /// Handles CONFIG SET atomically.
 pub fn set(call: &mut NodeCall<'_>) -> CommandResult {
     let chosen = parse_assignments(call, call.args)?;
-    if settings::changes_all_nodes(call)
+    let is_shared = settings::changes_all_nodes(call)
         && (call.session.forwarded.is_some()
             || chosen
                 .iter()
-                .any(|(param, ..)| param.reason_not_cluster_wide().is_none()))
-    {
+                .any(|(param, ..)| param.reason_not_cluster_wide().is_none()));
+    // A home region that only one node knew of would move the primaries depending on which node is asked.
+    let moves_home = chosen.iter().any(|(param, ..)| param.name == HOME_REGION)
+        && call.params.runs_raft()
+        && !settings::is_nested(call);
+    if is_shared || moves_home {
         return settings::change(call, call.command.name, call.args);
     }
     assign(call, &chosen, Occasion::Request)?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use almandine_audit::{Order, Record};
 use almandine_cluster::failover::FailoverRecord;
 use almandine_cluster::id::NodeId;
-use almandine_cluster::incident::{Author, Event, Incident};
+use almandine_cluster::incident::{Author, Event, Incident, RegionMove};
 use almandine_cluster::topology::Site;
 use almandine_journal::quarantine::QuarantineFile;
 use almandine_resources::moment::now_ms;
@@ -73,8 +73,21 @@ impl Node {
             cause: record.cause,
             reason: reason.map(str::to_owned),
             took_ms: record.took_ms,
+            regions: self.region_move(record),
         };
         self.record(record.at_ms, event);
+    }
+
+    fn region_move(&self, record: FailoverRecord) -> Option<RegionMove> {
+        let config = self.cluster.as_ref()?.config.get();
+        let (from, to) = (
+            config.regions.get(&record.from)?,
+            config.regions.get(&record.to)?,
+        );
+        (from != to).then(|| RegionMove {
+            from: from.clone(),
+            to: to.clone(),
+        })
     }
 
     pub fn record_quarantine(&self, file: &QuarantineFile, commands: Option<u64>) {

@@ -54,6 +54,7 @@ pub struct Members {
     pub voters: Voters,
     /// The availability zones that nodes have announced.
     pub zones: BTreeMap<NodeId, String>,
+    pub regions: BTreeMap<NodeId, String>,
 }
 
 /// A shard of the cluster.
@@ -158,6 +159,7 @@ impl Members {
             is_cut_off_from_primary: is_cut_off_from_primary(shared, cluster_view, &observations),
             failovers: Failovers::clone(&observations.detector.failovers),
             zones: observations.config.zones.clone(),
+            regions: observations.config.regions.clone(),
             topology: cluster_view.topology.clone(),
             voters: cluster_view.voters.clone(),
         })

@@ -1,13 +1,15 @@
 //! Condenses the sections of a report into the node's [`NodeHealth`].
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
 use almandine_cluster::health::{
-    EndpointVitals, FailoverSettings, LAG_MAX_MS, LinkFacts, NodeHealth, Recency, SiteFacts, State,
-    TierVitals, Vitals, WriteRefusal,
+    EndpointVitals, FailoverSettings, LAG_MAX_MS, LinkFacts, NodeHealth, Recency, RegionReport,
+    SiteFacts, State, TierVitals, Vitals, WriteRefusal,
 };
 use almandine_cluster::slot::SLOTS;
 use almandine_cluster::topology::{AckMode, SiteCause, SiteRole, SwitchStage};
+use almandine_cluster::view::Verdict;
 use almandine_journal::replication::requirements::required_replicas;
 use almandine_journal::replication::verification::Cause;
 use almandine_journal::replication::{LinkState, Upstream};
@@ -51,6 +53,7 @@ pub(super) fn collect(shared: Shared<'_>, report: &NodeReport) -> NodeHealth {
         },
         site: site(report),
         site_link: report.other_site().and_then(site_link),
+        region: view.and_then(|it| region(shared, it)),
         wanted_replicas: view.and_then(|it| wanted_replicas(shared, it)),
         wanted_nodes: view.and_then(|it| wanted_nodes(shared, it)),
         missing_seeds: (!seeds.is_empty()).then(|| seeds.join("; ")),
@@ -63,6 +66,33 @@ impl NodeReport {
     pub fn other_site(&self) -> Option<&PeerInfo> {
         self.replication.site.as_ref()?.peer.as_ref()
     }
+}
+
+fn region(shared: Shared<'_>, view: &ClusterView) -> Option<RegionReport> {
+    let (params, cluster) = (shared.params, shared.node.cluster.as_ref()?);
+    let unless_empty = |name: &str| (!name.is_empty()).then(|| name.to_owned());
+    let home = view.topology.home_region();
+    let name = unless_empty(&params.region);
+    let home = unless_empty(home.unwrap_or(&params.cluster_home_region));
+    if name.is_none() && home.is_none() {
+        return None;
+    }
+    let (config, detector) = (cluster.config.get(), cluster.detector.get());
+    let mut round_trips_ms = BTreeMap::new();
+    for (node, region) in config.regions.iter().filter(|it| *it.1 != params.region) {
+        let peer = detector.peers.get(node);
+        let peer = peer.filter(|it| it.verdict == Verdict::Reachable);
+        if let Some(ms) = peer.and_then(|it| it.round_trip_ms) {
+            let shortest = round_trips_ms.entry(region.clone()).or_insert(ms);
+            *shortest = ms.min(*shortest);
+        }
+    }
+    Some(RegionReport {
+        name,
+        home,
+        round_trips_ms,
+        home_wait: detector.availability.home_wait,
+    })
 }
 
 fn truncated(text: &str) -> String {

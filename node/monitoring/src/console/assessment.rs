@@ -102,6 +102,7 @@ fn node_facts(report: &NodeReport, node: &NodeStatus, nodes: &[NodeStatus]) -> N
     NodeFacts {
         id: member.id,
         name: member.address.clone(),
+        region: node.region.clone(),
         zone: node.zone.clone(),
         role,
         primary: (role == Role::Replica)

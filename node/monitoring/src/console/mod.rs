@@ -17,7 +17,7 @@ mod usage;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use almandine_cluster::health::Vote;
+use almandine_cluster::health::{Region, Vote};
 use almandine_cluster::id::NodeId;
 use almandine_engine::report::members::Members;
 use almandine_engine::report::{CommandThreadReport, NodeReport};
@@ -65,6 +65,11 @@ pub(super) struct Deployment {
     assessment: Assessment,
     /// `None` unless the deployment is paired with another site.
     site: Option<SiteStatus>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    regions: Vec<Region>,
+    /// Why primaries are outside the home region.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    away_from_home: Vec<String>,
     nodes: Vec<NodeStatus>,
     migrations: Vec<Migration>,
     events: Vec<Event>,
@@ -86,7 +91,9 @@ struct NodeStatus {
     slots: Option<u64>,
     /// `None` outside a cluster or group.
     vote: Option<Vote>,
-    /// The last known zone, also of a node that is down.
+    /// The last known region and zone, also of a node that is down.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    region: Option<String>,
     zone: Option<String>,
     is_older_release: bool,
     /// `None` unless the node has reported recently.
@@ -195,6 +202,8 @@ impl Console {
         Deployment {
             assessment: Assessment::of(&facts).with_tolerance(&facts),
             site: SiteStatus::of(report),
+            regions: Region::all(&facts),
+            away_from_home: (facts.primaries_away().into_iter().map(|it| it.text)).collect(),
             migrations: members.map_or_else(Vec::new, |members| migrations(members, &nodes)),
             events: self.timeline.events(report),
             history: self.totals(now, |it| &it.recent, MAX_AGE),
@@ -273,7 +282,10 @@ impl Console {
             .map(|(summary, ..)| &summary.zone)
             .or_else(announced)
             .or(reported);
+        let announced = || report.members.as_ref()?.regions.get(&member.id?).cloned();
+        let reported = || peer?.summary.as_ref()?.1.health(false).region?.name;
         NodeStatus {
+            region: announced().or_else(reported),
             zone: zone.filter(|zone| !zone.is_empty()).cloned(),
             shard: None,
             slots: None,

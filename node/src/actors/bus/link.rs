@@ -7,6 +7,7 @@
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use actix::{
     Actor, ActorContext, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, Recipient,
@@ -26,7 +27,9 @@ use super::codec::{ClusterId, Frame, Kind, LinkError, NodeId};
 use super::connection::{AuthenticatedStream, FrameReader, FrameWriter, IO_CHUNK_SIZE};
 use super::greeting::{Purpose, Side};
 use super::messages::BusReport;
-use super::watch::{DirectPeer, ENDPOINTS_CLUSTER_ID, Endpoints, InboundWatch, Watched};
+use super::watch::{
+    DirectPeer, ENDPOINTS_CLUSTER_ID, Endpoints, InboundWatch, WatchOpened, Watched,
+};
 use super::{BusActor, Shared, Target};
 use crate::actors::exit_guard::ExitGuard;
 
@@ -162,6 +165,7 @@ struct LinkTask {
 
 impl LinkTask {
     async fn run(self, origin: Origin, queue: Receiver<Frame>) -> LinkError {
+        let opened_at = Instant::now();
         let handshake = timeout(
             self.shared.settings.handshake_timeout,
             self.shared.establish(self.link_id, origin),
@@ -181,7 +185,7 @@ impl LinkTask {
             };
         }
         if stream.purpose == Purpose::Watch {
-            return self.watch(stream).await;
+            return self.watch(stream, opened_at.elapsed()).await;
         }
         let peer = stream.identity.peer;
         if !self.bus.send(stream.identity).await.unwrap_or(false) {
@@ -194,10 +198,11 @@ impl LinkTask {
     }
 
     /// Keeps the connection idle until the peer closes it.
-    async fn watch(&self, mut stream: AuthenticatedStream) -> LinkError {
+    async fn watch(&self, mut stream: AuthenticatedStream, setup: Duration) -> LinkError {
         let Authenticated { link, peer, .. } = stream.identity;
-        let is_inbound = stream.side == Side::Listener;
-        if is_inbound && self.bus.send(InboundWatch { link, peer }).await.is_err() {
+        if stream.side != Side::Listener {
+            self.bus.do_send(WatchOpened { link, setup });
+        } else if self.bus.send(InboundWatch { link, peer }).await.is_err() {
             return LinkError::Closed;
         }
         let result = stream.frame_reader.next().await;

@@ -251,8 +251,15 @@ impl BusActor {
         let (target, watch) = match &origin {
             Origin::Dial(target) | Origin::Channel(target, _) => (Some(target.clone()), None),
             &Origin::Watch { peer, process } => {
-                let process = Some(process);
-                (None, Some(Watch { peer, process }))
+                let (process, setup) = (Some(process), Duration::ZERO);
+                (
+                    None,
+                    Some(Watch {
+                        peer,
+                        process,
+                        setup,
+                    }),
+                )
             }
             Origin::Accepted(_) => (None, None),
         };
@@ -345,6 +352,11 @@ impl BusActor {
                 self.duplicate_guard.warn_duplicate_id(&address);
             }
             match peer {
+                // The attempt has waited long enough itself. A further delay would prolong a cut that has ended.
+                Some(peer) if reason.drop_reason() == Some(DropReason::IdleTimeout) => {
+                    self.record_greeting(peer, true);
+                    self.ensure_link(peer, Duration::ZERO, ctx);
+                }
                 Some(peer) => {
                     self.record_greeting(peer, reason.drop_reason() != Some(DropReason::Greeting));
                     self.redial(peer, None, ctx);

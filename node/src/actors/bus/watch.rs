@@ -34,7 +34,8 @@ use crate::actors::dial::probe_port;
 
 /// The reserved cluster ID of frames that carry [`Endpoints`]. Zero is taken by nodes that have no cluster yet.
 pub(super) const ENDPOINTS_CLUSTER_ID: ClusterId = [0xff; 20];
-/// How long the port of an exiting process may stay open after its connections have closed.
+/// How long the port of an exiting process may stay open after its connections have closed. A distant peer also
+/// gets the time that its watch connection took to open, which is a few round trips.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Delay before a broken watch connection is replaced.
 const REWATCH_DELAY: Duration = Duration::from_secs(1);
@@ -127,6 +128,16 @@ pub(super) struct Watch {
     pub(super) peer: NodeId,
     /// `None` if the peer is watching this node.
     pub(super) process: Option<Watched>,
+    /// How long an outbound connection took to open, once it has.
+    pub(super) setup: Duration,
+}
+
+/// An outbound watch connection has opened. Sent by its link.
+#[derive(Debug, Clone, Copy, Message)]
+#[rtype(result = "()")]
+pub(super) struct WatchOpened {
+    pub(super) link: u64,
+    pub(super) setup: Duration,
 }
 
 /// The peer is directly reachable. Sent by its link.
@@ -174,7 +185,11 @@ impl BusActor {
         reason: &LinkError,
         ctx: &mut Context<BusActor>,
     ) {
-        let Watch { peer, process } = watch;
+        let Watch {
+            peer,
+            process,
+            setup,
+        } = watch;
         if let Some(process) = process {
             let closed_at = Instant::now();
             // A firewall may reset an idle connection while the link stays up.
@@ -191,7 +206,7 @@ impl BusActor {
             return;
         };
         let since = Instant::now();
-        let probe = is_port_closed(addr, self.shared.settings.source_for(addr.ip()));
+        let probe = is_port_closed(addr, self.shared.settings.source_for(addr.ip()), setup);
         let probe = probe.into_actor(self).map(move |is_port_closed, me, _| {
             if is_port_closed {
                 me.on_process_exit(peer, since);
@@ -229,6 +244,16 @@ impl Handler<DirectPeer> for BusActor {
     }
 }
 
+impl Handler<WatchOpened> for BusActor {
+    type Result = ();
+
+    fn handle(&mut self, WatchOpened { link, setup }: WatchOpened, _: &mut Context<Self>) {
+        if let Some(watch) = self.links.get_mut(&link).and_then(|it| it.watch.as_mut()) {
+            watch.setup = setup;
+        }
+    }
+}
+
 impl Handler<InboundWatch> for BusActor {
     type Result = ();
 
@@ -243,13 +268,14 @@ impl Handler<InboundWatch> for BusActor {
             link.watch = Some(Watch {
                 peer,
                 process: None,
+                setup: Duration::ZERO,
             });
         }
     }
 }
 
 /// Returns whether connections to `at` are refused.
-pub(super) async fn is_port_closed(at: SocketAddr, from: Option<IpAddr>) -> bool {
+pub(super) async fn is_port_closed(at: SocketAddr, from: Option<IpAddr>, setup: Duration) -> bool {
     let probe = async {
         loop {
             match probe_port(at, from).await {
@@ -266,7 +292,7 @@ pub(super) async fn is_port_closed(at: SocketAddr, from: Option<IpAddr>) -> bool
             sleep(PROBE_INTERVAL).await;
         }
     };
-    timeout(PROBE_TIMEOUT, probe).await.unwrap_or(false)
+    timeout(PROBE_TIMEOUT + setup, probe).await.unwrap_or(false)
 }
 
 #[cfg(test)]

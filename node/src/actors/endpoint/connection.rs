@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use almandine_audit::Via;
 use almandine_catalog::params::Params;
-use almandine_endpoint::{Piece, Relay};
+use almandine_endpoint::{Piece, Relay, Timeouts};
 use almandine_engine::clients::reply_limit::client_memory_limit;
 use almandine_engine::clients::{AfterDelivery, Client, Identity, Mailbox, Payload};
 use almandine_engine::node::Node;
@@ -258,12 +258,15 @@ impl Connection {
             }
             Drain::CloseUnaware | Drain::CloseAll => self.relay.stop(routes),
         }
-        let next_ms = self.relay.advance(
-            now_ms,
-            self.params.endpoint_timeout,
-            self.outbox.len(),
-            routes,
-        );
+        let params = &self.params;
+        let timeouts = Timeouts {
+            request_ms: params.endpoint_timeout,
+            region_delay_ms: (!params.region.is_empty())
+                .then_some(params.cluster_region_failover_delay),
+        };
+        let next_ms = self
+            .relay
+            .advance(now_ms, timeouts, self.outbox.len(), routes);
         self.timer = next_ms.map(|at| {
             Box::pin(sleep_until(
                 (self.node.started + Duration::from_millis(at)).into(),

@@ -34,6 +34,8 @@ pub(crate) fn settings(params: &Params) -> Settings {
         replica_validity_factor: unless_zero(params.cluster_replica_validity_factor.into()),
         return_timeout_ms: unless_zero(params.cluster_return_timeout),
         manual_failover_timeout_ms: params.cluster_manual_failover_timeout,
+        region_failover_delay_ms: params.cluster_region_failover_delay,
+        region_return_delay_ms: unless_zero(params.cluster_region_return_delay),
         shard_size: match params.cluster_primaries {
             _ if params.is_in_group() => ShardSize::Group,
             0 => ShardSize::Undeclared,

@@ -33,6 +33,9 @@ pub(super) fn failover_step(local: &Node, step: Step) {
         Stage::SteppingDown => {
             warn!(%shard, epoch, successor = %node, reason, "This primary cannot serve; stepping down")
         }
+        Stage::MovingHome => {
+            info!(%shard, epoch, successor = %node, reason, "Moving the primary to the home region")
+        }
         Stage::ReadmissionDelayed => {
             info!(%shard, replica = %node, reason, "Delaying a replica's return to the in-sync set")
         }

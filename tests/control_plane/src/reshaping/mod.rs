@@ -7,6 +7,7 @@ mod outcome;
 
 use almandine_cluster::failover::{self, Settings};
 use almandine_cluster::id::MigrationId;
+use almandine_cluster::location::Location;
 use almandine_cluster::machine::{Event, Proposal};
 use almandine_cluster::topology::{
     AckMode, Change, GoalChange, Kind, Layout, MigrationChange, MigrationRequest, Topology,
@@ -116,11 +117,12 @@ impl World {
     /// Delivers the versions and zones that `host` and its peers announce when their links open.
     pub(super) fn exchange_announcements(&mut self, host: usize) {
         for (at, from) in (0..self.len()).flat_map(|other| [(host, other), (other, host)]) {
-            let (node, zone) = (self.node_id(from), (from % self.service.zones).to_string());
+            let node = self.node_id(from);
+            let location = Location::in_zone((from % self.service.zones).to_string());
             let version = self.hosts[at].version.min(self.hosts[from].version);
             self.notify(at, Event::Version { node, version });
-            self.notify_failover(at, failover::Event::Zone(node, zone.clone()));
-            self.notify(at, Event::Zone { node, zone });
+            self.notify_failover(at, failover::Event::Location(node, location.clone()));
+            self.notify(at, Event::Location { node, location });
         }
     }
 }

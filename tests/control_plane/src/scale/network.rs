@@ -8,6 +8,7 @@ use almandine_cluster::driver::{DetectorInput, Host, Input, Note, Output};
 use almandine_cluster::failover::{self};
 use almandine_cluster::frame::Frame;
 use almandine_cluster::id::{ClusterId, NodeId};
+use almandine_cluster::location::Location;
 use almandine_cluster::machine::{Effect, Event, Proposal, TICK_MS};
 use almandine_cluster::topology::{Change, Topology};
 use almandine_cluster::version::ClusterVersion;
@@ -128,10 +129,13 @@ impl Network {
 
     /// Delivers what `from` announces when its link to `host` opens.
     fn announce(&mut self, host: usize, from: usize) -> Result<(), String> {
-        let (node, zone) = (self.nodes[from].id, (from % ZONES).to_string());
-        self.step_failover(host, failover::Event::Zone(node, zone.clone()))?;
+        let (node, location) = (
+            self.nodes[from].id,
+            Location::in_zone((from % ZONES).to_string()),
+        );
+        self.step_failover(host, failover::Event::Location(node, location.clone()))?;
         self.step_failover(host, failover::Event::LinkUp { node })?;
-        self.step_machine(host, Event::Zone { node, zone })?;
+        self.step_machine(host, Event::Location { node, location })?;
         self.step_machine(
             host,
             Event::Version {

@@ -53,6 +53,7 @@ fn data_state(is_complete: bool) -> DataState {
 fn pong(ping_seq: SeqNo, report: Report) -> Message {
     Message::Pong(Pong {
         ping_seq,
+        lease_ms: None,
         is_lease_granted: false,
         report,
     })
@@ -146,6 +147,7 @@ impl Fixture {
             voter_sets: VoterSets::settled((0..3).map(node)),
             leader: Some(node(0)),
             is_current,
+            pending_lease_limit_ms: None,
             pending_demotions: BTreeSet::new(),
         }));
     }

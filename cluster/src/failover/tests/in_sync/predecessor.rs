@@ -94,7 +94,10 @@ fn the_former_primary_stays_out_once_its_successor_has_served() {
     fixture.run(5000);
     for voter in [1, 2] {
         let cycle = fixture.failover.local.seq().number;
-        fixture.failover.lease.record_grant(node(voter), cycle);
+        fixture
+            .failover
+            .lease
+            .record_grant(node(voter), cycle, LEASE_MS);
     }
     fixture.tick();
     assert!(fixture.failover.lease.is_valid(fixture.now));

@@ -215,7 +215,7 @@ pub(super) fn voters(call: &mut NodeCall<'_>) -> CommandResult {
     let failovers = observations.detector.failovers.last.iter();
     let failovers = failovers.map(|(shard, last)| failover(*shard, last));
 
-    let value = ReplyValue::Map(vec![
+    let mut fields = vec![
         // A failover forced without a quorum starts a new Raft history, called a generation.
         ("generation", generation.counter.into()),
         ("generation-maker", generation.creator.to_hex().into()),
@@ -244,8 +244,15 @@ pub(super) fn voters(call: &mut NodeCall<'_>) -> CommandResult {
                 call.session.client.tls.is_some(),
             ),
         ),
-    ]);
-    write(&mut call.reply, &value);
+    ];
+    // The lines of `members` end with the zone, so they can get no further field.
+    let regions = observations.config.regions.iter();
+    let regions = regions.filter(|(node, _)| cluster_view.topology.member(**node).is_some());
+    let regions = Vec::from_iter(regions.map(|(node, name)| format!("{node} {name}").into()));
+    if !regions.is_empty() {
+        fields.push(("regions", ReplyValue::Array(regions)));
+    }
+    write(&mut call.reply, &ReplyValue::Map(fields));
     Ok(())
 }
 

@@ -88,6 +88,11 @@ fn propagation_key() -> SettingKey {
     SettingKind::Option.key(b"propagate")
 }
 
+/// Whether the running command is nested in CLUSTER SETTINGS.
+pub(super) fn is_nested(call: &NodeCall<'_>) -> bool {
+    call.command.name == COMMAND.name
+}
+
 /// Whether the running command must change all nodes. It must not when it is nested in CLUSTER SETTINGS LOCAL.
 pub(super) fn changes_all_nodes(call: &NodeCall<'_>) -> bool {
     let is_forwarded = call.session.forwarded.is_some();

@@ -42,6 +42,7 @@ impl Core {
             mut identity,
             written,
             heard,
+            quiet_from,
         } = attach;
         let key = identity.key;
         // Only a node that has proved its own certificate can vouch for that of a client.
@@ -83,8 +84,11 @@ impl Core {
             subscription_changes: Vec::new(),
             resume: None,
             heard: heard.map(|position| kept(position).unwrap_or(journal.offset())),
-            has_heard_lost_writes: heard
-                .is_some_and(|it| kept(it).is_none_or(|kept| kept < it.offset && !is_durable)),
+            // A lost part of the stream matters only if the session may have had a message from it.
+            has_heard_lost_writes: heard.is_some_and(|it| {
+                let last_message = quiet_from.unwrap_or(it.offset);
+                kept(it).is_none_or(|kept| kept < last_message && !is_durable)
+            }),
             has_certificate,
             is_refused: false,
             scripts: Vec::new(),

@@ -1,9 +1,11 @@
-//! Exchanges settings that are not in the Raft log with peers: `availability-zone` and the Sentinel port.
+//! Exchanges settings that are not in the Raft log with peers: `region`, `availability-zone` and the Sentinel port.
 
 use almandine_cluster::failover;
 use almandine_cluster::frame::Body;
 use almandine_cluster::id::NodeId;
+use almandine_cluster::location::Location;
 use almandine_cluster::machine::Event;
+use almandine_cluster::version::Feature;
 
 use super::ClusterDriver;
 
@@ -11,26 +13,31 @@ use super::ClusterDriver;
 const ZONE_MAX: usize = 255;
 
 impl ClusterDriver {
-    /// Sends this node's zone, Sentinel port and settings digest to all connected peers. This is repeated periodically,
+    /// Sends this node's location, Sentinel port and settings digest to all connected peers. This is repeated periodically,
     /// because messages in flight are lost when a redundant second link to a peer is closed.
     pub(in super::super) fn announce_to_all(&mut self) {
         self.announce(&self.links.linked());
     }
 
     pub(super) fn announce(&mut self, peers: &[NodeId]) {
-        let zone: String = self
-            .node
-            .params()
-            .availability_zone
-            .chars()
-            .take(ZONE_MAX)
-            .collect();
+        let params = self.node.params();
+        let location = Location {
+            region: params.region.clone(),
+            zone: params.availability_zone.chars().take(ZONE_MAX).collect(),
+        };
         for &peer in peers {
             self.announce_sentinel_port(peer);
             self.announce_digest(peer);
-            self.send_to(peer, Body::Zone(zone.clone()));
+            let body = if self.links.supports(peer, Feature::Regions) {
+                Body::Location(location.clone())
+            } else {
+                Body::Zone(location.zone.clone())
+            };
+            self.send_to(peer, body);
         }
-        self.record_zone(self.myself, zone);
+        self.record_location(self.myself, location);
+        let home = params.cluster_home_region.clone();
+        self.detect(failover::Event::HomeRegion(home));
     }
 
     /// Records zones that a voter has passed on. Only voters decide by zones, and they have a link to every member.
@@ -41,13 +48,19 @@ impl ClusterDriver {
         });
     }
 
-    pub(super) fn record_zone(&mut self, node: NodeId, zone: String) {
+    pub(super) fn record_location(&mut self, node: NodeId, location: Location) {
         self.observe(|status| {
-            if status.zones.insert(node, zone.clone()).is_none() {
+            if location.region.is_empty() {
+                status.regions.remove(&node);
+            } else {
+                status.regions.insert(node, location.region.clone());
+            }
+            if status.zones.insert(node, location.zone.clone()).is_none() {
                 status.zones.retain(|&node, _| self.is_known(node));
+                status.regions.retain(|&node, _| self.is_known(node));
             }
         });
-        self.detect(failover::Event::Zone(node, zone.clone()));
-        self.handle(Event::Zone { node, zone });
+        self.detect(failover::Event::Location(node, location.clone()));
+        self.handle(Event::Location { node, location });
     }
 }

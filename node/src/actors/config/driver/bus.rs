@@ -7,6 +7,7 @@ use almandine_cluster::duplicates::ProcessId;
 use almandine_cluster::failover;
 use almandine_cluster::frame::{Body, Frame};
 use almandine_cluster::id::NodeId;
+use almandine_cluster::location::Location;
 use almandine_cluster::machine::Event;
 use almandine_cluster::version::ClusterVersion;
 use almandine_cluster::view::{Direction, Link};
@@ -196,7 +197,8 @@ impl ClusterDriver {
                     _ => {}
                 }
                 match frame.body {
-                    Body::Zone(zone) => self.record_zone(peer, zone),
+                    Body::Zone(zone) => self.record_location(peer, Location::in_zone(zone)),
+                    Body::Location(location) => self.record_location(peer, location),
                     Body::SettingsDigest(digest) => self.record_digest(peer, Some(digest)),
                     Body::Moved(moved) => self.dial_moved(moved),
                     Body::SentinelPort(port) => self.record_sentinel_port(peer, port),

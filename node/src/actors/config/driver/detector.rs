@@ -41,6 +41,7 @@ impl ClusterDriver {
         if is_voter || !is_suspicion {
             match &effect {
                 Effect::Send { to, message } => self.clock.record_sent(*to, message),
+                Effect::Allowance(_) => {}
                 _ => self.clock.wake(),
             }
         }

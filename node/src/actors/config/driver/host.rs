@@ -136,6 +136,9 @@ impl ClusterDriver {
             }
             Note::SwitchoverAborted(reason) => info!(reason, "Failover aborted"),
             Note::SwitchoverForced => info!("Forcing the failover"),
+            Note::TransferringLeadership(node) => {
+                info!(node = %self.topology.label(node), "Transferring Raft leadership to a voter that reaches more members");
+            }
             Note::Removing(node) => {
                 info!(node = %self.topology.label(node), "Removing a member that is down, and whose data is not needed");
                 self.node.record_removal(node);

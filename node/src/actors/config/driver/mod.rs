@@ -252,6 +252,7 @@ impl ClusterDriver {
         self.apply_announced_address();
         self.detect(DetectorEvent::Configure(inputs::settings(&params)));
         self.reconfigure_seeds(&params.cluster_seeds);
+        self.announce(&[]);
         self.publish();
         self.drive(Input::Refresh);
     }

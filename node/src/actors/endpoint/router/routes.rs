@@ -81,8 +81,11 @@ impl Routes for ConnectionRoutes<'_> {
         self.0.lost_primaries
     }
 
-    fn attach(&mut self, shard: ShardId, attach: Attach) -> AttachmentId {
+    fn attach(&mut self, shard: ShardId, mut attach: Attach) -> AttachmentId {
         let peer = self.0.primary(shard).expect("the shard is ready").0.clone();
+        if self.0.links.revision(&peer) < 3 {
+            attach.quiet_from = None;
+        }
         self.0.last_attachment += 1;
         let id = self.0.last_attachment;
         let upstream = match &peer {

@@ -1,0 +1,75 @@
+//! The length of a grant, which follows the round trip between the voter and the primary.
+//!
+//! A lease must outlast the trip of its renewal, so a voter extends its grants to a distant primary beyond [`LEASE_MS`].
+//! Leases of different lengths stay exclusive, for three reasons:
+//!
+//! 1. **The voter chooses the length, and names it in its pong.** The primary counts it from when it sent the ping. The
+//!    voter counts 10% more from when it received that ping, and never shortens a grant that it has given. No two nodes
+//!    have to agree on a round trip.
+//! 2. **No grant exceeds the *lease limit* that the voter has applied from the Raft log,** and that limit only grows. A
+//!    restarted voter has forgotten its grants but not its log, so it waits for the limit. It includes the entries that
+//!    it has not applied again yet.
+//! 3. **After a change of voters, a node waits for the limit too.** A voter that grants for the earlier set does not have
+//!    that change in its log, so its limit precedes the change, and every node that has the change has that limit.
+//!
+//! A primary that stops claiming releases its grants early, and then forgets them itself.
+//!
+//! The entry with the limit raises the cluster version, so a release that knows only [`LEASE_MS`] can neither join nor
+//! restart with that log.
+
+use super::detector::ALLOWANCE_MAX_MS;
+use super::{Failover, LEASE_MS, LocalView};
+use crate::id::NodeId;
+use crate::topology::Change;
+
+/// The longest grant that any voter gives.
+pub const LEASE_MAX_MS: u64 = LEASE_MS + ALLOWANCE_MAX_MS;
+/// The limit is a multiple of this, so that it takes few log entries.
+const LIMIT_STEP_MS: u64 = 250;
+/// Interval between proposals of a limit. The first one is refused while a member is down or runs an earlier release.
+const PROPOSAL_MS: u64 = 10_000;
+
+/// Returns how long a voter remembers a grant of this length. The extra 10% allows for clock drift.
+pub(super) const fn with_drift(length_ms: u64) -> u64 {
+    length_ms + length_ms / 10
+}
+
+impl LocalView {
+    /// Returns the longest grant that this node may give.
+    pub(super) fn lease_limit_ms(&self) -> u64 {
+        let recorded = self.topology().and_then(|it| it.lease_limit_ms());
+        recorded.unwrap_or(LEASE_MS)
+    }
+}
+
+impl Failover {
+    /// Returns the length of this voter's next grant to `holder`.
+    pub(super) fn grant_length_ms(&self, holder: NodeId) -> u64 {
+        if holder == self.local.id() {
+            return LEASE_MS;
+        }
+        (LEASE_MS + self.detector.allowance_ms(holder)).min(self.local.lease_limit_ms())
+    }
+
+    /// Proposes a higher limit if this voter needs one.
+    ///
+    /// A deployment with regions records a limit even if its round trips are short. That raises the cluster version while
+    /// all members are up, so that `cluster-home-region` can later be changed while some are down.
+    pub(super) fn raise_lease_limit(&mut self, now: u64) {
+        let local = &self.local;
+        let Some(topology) = local.topology().filter(|_| local.has_regions()) else {
+            return;
+        };
+        let wanted_ms = LEASE_MS + self.detector.settled_allowance_ms();
+        let limit_ms = wanted_ms.next_multiple_of(LIMIT_STEP_MS);
+        if topology.lease_limit_ms() >= Some(limit_ms) || now < self.next_lease_limit_at {
+            return;
+        }
+        // The first entry of a version must wait for all admissions, and would hold up those of a forming cluster.
+        let is_formed = topology.has_all_slots() && local.can_lose_voter();
+        if is_formed && local.is_voter(local.id()) && local.is_current() && self.reaches_quorum() {
+            self.next_lease_limit_at = now + PROPOSAL_MS;
+            self.local.propose(Change::RaiseLeaseLimit { limit_ms });
+        }
+    }
+}

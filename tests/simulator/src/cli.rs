@@ -8,9 +8,10 @@ use clap::Parser;
 
 use crate::os::forks::{TOTALS, print};
 use crate::programs;
+use crate::trials::contract::Layout;
 use crate::trials::{self, Options, Selection, Subject};
 
-const BUGS: [Bug; 19] = [
+const BUGS: [Bug; 21] = [
     Bug::MissingFsync,
     Bug::EarlyPosition,
     Bug::SkippedQuarantine,
@@ -30,6 +31,8 @@ const BUGS: [Bug; 19] = [
     Bug::IgnoredStop,
     Bug::DistrustedFinalSnapshot,
     Bug::EndlessWait,
+    Bug::ShortGrant,
+    Bug::IgnoredRegionDelay,
 ];
 
 /// Runs whole nodes on a simulated operating system
@@ -55,6 +58,9 @@ enum Task {
         /// Seeds for each case, from --seed on
         #[arg(long, default_value_t = 1)]
         count: u64,
+        /// Run a group and a cluster across three regions, with the stories of regions too
+        #[arg(long)]
+        regions: bool,
     },
     /// Run random faults and operator actions, one schedule for each seed from --seed on
     Schedules {
@@ -94,7 +100,18 @@ pub(crate) fn run() -> i32 {
     programs::initialise();
     match task {
         Task::CrashPoints(selection) => trials::crash_points(options, &selection),
-        Task::Contract { selection, count } => trials::contract::run(options, &selection, count),
+        Task::Contract {
+            selection,
+            count,
+            regions,
+        } => {
+            let layouts = if regions {
+                Layout::REGIONAL
+            } else {
+                Layout::LOCAL
+            };
+            trials::contract::run(options, &selection, layouts, count);
+        }
         Task::Schedules {
             count,
             sites,

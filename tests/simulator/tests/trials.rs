@@ -87,6 +87,17 @@ simulations! {
         pass("contract");
     }
 
+    // `.ci/explore` and `.ci/nightly` run all stories, with every kind of persistence.
+    fn a_group_across_regions_moves_its_primary_only_when_it_should() {
+        let stories = ["blip", "split", "loss", "late-loss", "force", "neighbour", "evacuation", "storm"];
+        pass(&format!("contract --regions --seed 1 --only {}", stories.map(|it| format!("{it}/group/aof")).join(",")));
+    }
+
+    fn a_cluster_across_regions_keeps_the_promises_of_each_mode() {
+        let stories = ["split", "loss", "stranded", "planned", "crash"];
+        pass(&format!("contract --regions --seed 2 --only {}", stories.map(|it| format!("{it}/cluster/aof")).join(",")));
+    }
+
     // `.ci/nightly` runs all points of two sites.
     fn a_switch_of_sites_keeps_one_writable_site_and_every_write() {
         pass("crash-points --only site-switch/group/durable --points primary --every 4");
@@ -134,6 +145,8 @@ simulations! {
             ("IgnoredStop", "contract --only ahead/witness/aof/async", "writes are lost"),
             ("DistrustedFinalSnapshot", "contract --only alone/witness/snapshots/async", "does not serve"),
             ("EndlessWait", "contract --only outage/witness/snapshots/async", "does not serve"),
+            ("ShortGrant", "contract --regions --only force/group/none/async", "have served at the same time"),
+            ("IgnoredRegionDelay", "contract --regions --only loss/group/none/async", "the other region has served after"),
         ] {
             // Under one seed, a timer can fire within the few milliseconds in which a crash exposes this bug.
             let seeds = if bug == "UnrecordedResync" { 5 } else { 1 };

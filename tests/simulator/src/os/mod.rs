@@ -29,6 +29,7 @@ use self::disk::Disk;
 pub(crate) use self::disk::{Condition, Survivors};
 use self::fiber::Fiber;
 use self::kernel::{Host, IS_INSIDE, with};
+pub(crate) use self::network::Path;
 
 pub(crate) type HostId = usize;
 type Errno = i32;
@@ -87,7 +88,10 @@ pub(crate) fn run(seed: u64, observer: Observer, test: impl FnOnce() + 'static) 
 }
 
 pub(crate) fn reseed(seed: u64) {
-    with(|kernel| kernel.rng = Rng::new(seed));
+    with(|kernel| {
+        kernel.rng = Rng::new(seed);
+        kernel.network.reseed(seed);
+    });
 }
 
 /// Runs `work` against the real operating system and heap. Whatever depends on the command line must use it, or it would
@@ -181,7 +185,23 @@ pub(crate) fn partition(a: HostId, b: HostId) {
 
 /// Sets the time that bytes take between two hosts, in addition to the usual latency.
 pub(crate) fn delay(a: HostId, b: HostId, delay: Duration) {
-    with(|kernel| kernel.network.delay(a, b, delay));
+    set_path(
+        a,
+        b,
+        Path {
+            delay,
+            ..Path::default()
+        },
+    );
+}
+
+pub(crate) fn set_path(a: HostId, b: HostId, path: Path) {
+    with(|kernel| kernel.network.set_path(a, b, path));
+}
+
+/// A partition in one direction.
+pub(crate) fn block(from: HostId, to: HostId) {
+    with(|kernel| kernel.network.block(from, to));
 }
 
 /// Adds `delay` to each socket from the moment that it sends `prefix`.

@@ -17,6 +17,41 @@ pub(super) type SocketId = usize;
 const WINDOW: usize = 128 << 10;
 const FIRST_EPHEMERAL_PORT: usize = 30_000;
 
+/// What a connection between two distant hosts adds to the usual latency, in each direction.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Path {
+    pub(crate) delay: Duration,
+    pub(crate) jitter: Duration,
+    /// A lost segment is sent again after a timeout, and holds up those behind it.
+    pub(crate) loss_percent: usize,
+}
+
+impl Path {
+    fn transit_time(self, rng: &mut Rng) -> Duration {
+        const RETRANSMISSION_MIN: Duration = Duration::from_millis(200);
+        let mut time = self.delay + up_to(self.jitter, rng);
+        let mut timeout = 2 * self.delay + RETRANSMISSION_MIN;
+        while self.loss_percent > 0 && rng.below(100) < self.loss_percent {
+            time += timeout;
+            timeout *= 2;
+        }
+        time
+    }
+
+    /// Real connections do not resume together after a partition, because each waits for its next retransmission.
+    fn resumption_time(self, rng: &mut Rng) -> Duration {
+        up_to(Duration::from_secs(u64::from(self.loss_percent > 0)), rng)
+    }
+}
+
+/// Draws no number for a limit of zero, so that the runs without such paths keep their course.
+fn up_to(limit: Duration, rng: &mut Rng) -> Duration {
+    match limit.as_micros() as usize {
+        0 => Duration::ZERO,
+        micros => Duration::from_micros(rng.below(micros) as u64),
+    }
+}
+
 enum Segment {
     Connect,
     Data(Vec<u8>),
@@ -56,10 +91,12 @@ pub(super) struct Network {
     pub(super) sockets: Vec<Socket>,
     /// The last listener of each port, which may be closed.
     listeners: BTreeMap<u16, SocketId>,
-    /// Pairs of hosts between which nothing arrives, in both orders.
+    /// Pairs of hosts, from the first of which nothing arrives at the second.
     partitions: BTreeSet<(HostId, HostId)>,
-    /// The additional latency between distant hosts, in both orders.
-    delays: BTreeMap<(HostId, HostId), Duration>,
+    /// The paths between distant hosts, in both orders.
+    paths: BTreeMap<(HostId, HostId), Path>,
+    /// Decides the jitter and the losses of the paths. `None` until the run has its seed.
+    path_rng: Option<Rng>,
     pub(super) congestion: Option<(&'static [u8], Duration)>,
     now: Duration,
     /// The senders whose first segment has no time of arrival yet.
@@ -214,25 +251,45 @@ impl Network {
         self.partitions.extend([(a, b), (b, a)]);
     }
 
-    pub(super) fn delay(&mut self, a: HostId, b: HostId, delay: Duration) {
-        self.delays.extend([((a, b), delay), ((b, a), delay)]);
+    pub(super) fn block(&mut self, from: HostId, to: HostId) {
+        self.partitions.insert((from, to));
+    }
+
+    pub(super) fn set_path(&mut self, a: HostId, b: HostId, path: Path) {
+        self.paths.extend([((a, b), path), ((b, a), path)]);
+    }
+
+    pub(super) fn reseed(&mut self, seed: u64) {
+        self.path_rng = Some(Rng::new(!seed));
+    }
+
+    /// Returns a random time for the path that a socket sends on.
+    fn draw(&mut self, id: SocketId, time: fn(Path, &mut Rng) -> Duration) -> Duration {
+        let to = self.peer_host(id);
+        let path = to.and_then(|to| self.paths.get(&(self.sockets[id].host, to)));
+        let path = path.copied().zip(self.path_rng.as_mut());
+        path.map_or(Duration::ZERO, |(path, rng)| time(path, rng))
     }
 
     /// Ends the partitions of one host.
     pub(super) fn reconnect(&mut self, host: HostId) {
         self.partitions.retain(|&(a, b)| a != host && b != host);
-        self.unscheduled.append(&mut self.stalled);
+        for id in mem::take(&mut self.stalled) {
+            let resumes_at = self.now + self.draw(id, Path::resumption_time);
+            if let Some((due, _)) = self.sockets[id].in_flight.front_mut() {
+                *due = resumes_at.max(*due);
+            }
+            self.unscheduled.push(id);
+        }
     }
 
     fn transmit(&mut self, id: SocketId, segment: Segment) {
         if self.sockets[id].in_flight.is_empty() {
             self.unscheduled.push(id);
         }
-        let delay = self
-            .peer_host(id)
-            .and_then(|to| self.delays.get(&(self.sockets[id].host, to)));
+        let delay = self.draw(id, Path::transit_time);
         let congestion = self.congestion.filter(|_| self.sockets[id].is_congested);
-        let due = self.now + delay.copied().unwrap_or_default() + congestion.unwrap_or_default().1;
+        let due = self.now + delay + congestion.unwrap_or_default().1;
         self.sockets[id].in_flight.push_back((due, segment));
     }
 

@@ -3,30 +3,41 @@
 //! A case such as `crash/witness/snapshots/async` is a story, a layout, a kind of persistence and a mode. Unlike other
 //! trials, a story expects service while some of its faults last. Each ends with a test of the verdict.
 
+mod counter;
 mod ledger;
+mod region_stories;
 mod stage;
 mod stories;
+mod wan;
 
 use almandine_storage::Rng;
 
-use self::stage::{Layout, Stage};
+pub(crate) use self::stage::Layout;
+use self::stage::Stage;
 use self::stories::{STORIES, Story};
 use super::trial::{Done, Mode, Setting};
 use super::{Options, Selection, report, simulate};
 use crate::os;
 use crate::os::forks::{Children, Side};
 
-pub(crate) fn run(options: Options, selection: &Selection, count: u64) {
+pub(crate) fn run(options: Options, selection: &Selection, layouts: &[Layout], count: u64) {
     let mut children = Children::default();
     let settings = || Setting::all().filter(|it| it.mode != Mode::Standalone);
-    let deployments = Layout::ALL.map(|layout| settings().map(move |setting| (layout, setting)));
-    let deployments = Vec::from_iter(deployments.into_iter().flatten());
+    let deployments = layouts
+        .iter()
+        .flat_map(|&layout| settings().map(move |it| (layout, it)));
+    let deployments = Vec::from_iter(deployments);
     for seed in options.seed..options.seed.saturating_add(count) {
         for (number, &(layout, setting)) in deployments.iter().enumerate() {
             let case = |story: &Story| format!("{}/{layout}/{setting}", story.name);
-            let stories = (STORIES.iter())
+            let (flag, regional) = if layout.has_regions() {
+                (" --regions", region_stories::STORIES)
+            } else {
+                ("", &[][..])
+            };
+            let stories = (STORIES.iter().chain(regional))
                 .filter(|story| (story.applies)(layout, setting) && selection.has(&case(story)));
-            let name = |story| format!("contract --seed {seed} --only {}", case(story));
+            let name = |story| format!("contract{flag} --seed {seed} --only {}", case(story));
             let stories = Vec::from_iter(stories.map(|story| (story, name(story))));
             let is_sampled = (number as u64).wrapping_add(seed) % selection.every == 0;
             if let Some((_, first)) = stories.first().filter(|_| is_sampled) {
@@ -51,7 +62,9 @@ fn tell_each(mut stage: Stage, seed: u64, stories: &[(&Story, String)]) -> Done 
             os::reseed(seed);
             let mut rng = Rng::new(!seed);
             let result = (story.run)(&mut stage, &mut rng).and_then(|()| stage.finish());
-            report::finish(result.and_then(|()| stage.test_verdict(&mut rng)));
+            let result = result.and_then(|()| stage.test_verdict(&mut rng));
+            // Two primaries explain more than the loss that they cause.
+            report::finish(stage.check_history().and(result));
         }
     }
     // Freeing the list inside the simulation would mix up the two heaps.

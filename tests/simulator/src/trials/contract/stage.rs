@@ -9,39 +9,53 @@ use almandine_storage::Rng;
 use super::super::Options;
 use super::super::host::Host;
 use super::super::reshapes::{self, TWO_SHARDS};
-use super::super::schedule::shut_down;
+use super::super::schedule::{choose, shut_down};
 use super::super::trial::{Done, Mode, Persistence, Setting, Trial};
 use super::super::tripwire::Fault;
 use super::super::verdict::Verdict;
+use super::counter::Counter;
 use super::ledger::{Ledger, WRITE_PREFIX, Write};
+use super::stories::shuffled;
+use super::wan::{Region, Wan};
 use crate::os::{self, Process};
 
 /// How long a shard may take to serve once nothing is left to wait for.
-pub(super) const RECOVERY: Duration = Duration::from_secs(5);
+const RECOVERY: Duration = Duration::from_secs(5);
+/// What distant regions add to that, apart from the delay of a failover.
+const DISTANCE: Duration = Duration::from_secs(7);
 const POLL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Layout {
+pub(crate) enum Layout {
     Pair,
     /// Two data nodes and a witness.
     Witness,
     Three,
     /// Two shards of two nodes. The stories concern the first.
     Cluster,
+    /// Two nodes in each of two regions, and a witness in a third.
+    RegionGroup,
+    /// Two shards with a node in each of two regions, and a witness in a third.
+    RegionCluster,
 }
 
 impl Layout {
-    pub(super) const ALL: [Layout; 4] = [
+    pub(crate) const LOCAL: &[Layout] = &[
         Layout::Pair,
         Layout::Witness,
         Layout::Three,
         Layout::Cluster,
     ];
+    pub(crate) const REGIONAL: &[Layout] = &[Layout::RegionGroup, Layout::RegionCluster];
+
+    pub(super) fn has_regions(self) -> bool {
+        Layout::REGIONAL.contains(&self)
+    }
 }
 
 impl fmt::Display for Layout {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&format!("{self:?}").to_lowercase())
+        f.write_str(&format!("{self:?}").to_lowercase().replace("region", ""))
     }
 }
 
@@ -54,7 +68,15 @@ pub(super) struct Stage {
     pub(super) validity: Duration,
     /// `cluster-return-timeout`.
     pub(super) wait: Duration,
+    /// `cluster-region-failover-delay` and `cluster-region-return-delay`.
+    pub(super) region_delay: Duration,
+    pub(super) return_delay: Duration,
+    /// The data nodes of the shard.
+    members: Vec<usize>,
+    wan: Option<Wan>,
     ledger: Ledger,
+    /// Has clients only with regions.
+    pub(super) counter: Counter,
 }
 
 impl Stage {
@@ -69,25 +91,52 @@ impl Stage {
                 (6, 25)
             }
         };
+        let (region_delay, return_delay) =
+            if layout.has_regions() && !options.seed.is_multiple_of(4) {
+                args.extend(["--cluster-region-failover-delay", "7000"]);
+                args.extend(["--cluster-region-return-delay", "15000"]);
+                (7, 15)
+            } else {
+                (10, 60)
+            };
         let mut trial = Trial::new(setting, Fault::Kill, options);
-        let witness = match layout {
-            Layout::Cluster => reshapes::form(&mut trial, &TWO_SHARDS, 2, &args).map(|()| None)?,
-            _ => start_group(&mut trial, layout, &args),
-        };
+        let (mut witness, mut wan) = (None, None);
+        match layout {
+            Layout::Cluster => reshapes::form(&mut trial, &TWO_SHARDS, 2, &args)?,
+            Layout::RegionGroup | Layout::RegionCluster => {
+                wan = Some(start_regions(&mut trial, layout, &args, options.seed));
+                witness = trial.nodes.pop();
+                await_health(&mut trial)?;
+            }
+            _ => witness = start_group(&mut trial, layout, &args),
+        }
         let shards = trial.settled_shards()?;
-        let members = shards.iter().find(|it| it.has_slot(0));
-        let members = members.into_iter().flat_map(|it| &it.nodes);
-        let stage = Stage {
-            ledger: Ledger::start(members.map(|&it| trial.nodes[it].address()).collect()),
+        let shard = shards.into_iter().find(|it| it.has_slot(0));
+        let mut members = shard.map_or_else(Vec::new, |it| it.nodes);
+        let addresses = Vec::from_iter(members.iter().map(|&it| trial.nodes[it].address()));
+        members.sort_unstable();
+        let mut stage = Stage {
+            counter: Counter::start(addresses.iter().copied().filter(|_| wan.is_some())),
+            ledger: Ledger::start(addresses),
             trial,
             witness,
             layout,
             setting,
             validity: Duration::from_secs(validity),
             wait: Duration::from_secs(wait),
+            region_delay: Duration::from_secs(region_delay),
+            return_delay: Duration::from_secs(return_delay),
+            members,
+            wan,
         };
+        if layout.has_regions() && stage.wan().region(stage.primary()?) != Region::Home {
+            return Err("a new deployment has a primary outside its home region".to_owned());
+        }
         // The voters are placed, and the first records committed, within this time.
         sleep(Duration::from_secs(3));
+        if layout.has_regions() {
+            stage.await_protection()?;
+        }
         stage.expect_service(RECOVERY).map(|()| stage)
     }
 
@@ -102,7 +151,63 @@ impl Stage {
 
     /// Returns the data nodes of the shard.
     pub(super) fn members(&self) -> Vec<usize> {
-        Vec::from_iter(0..if self.layout == Layout::Three { 3 } else { 2 })
+        self.members.clone()
+    }
+
+    pub(super) fn wan(&self) -> &Wan {
+        self.wan.as_ref().expect("the layout has regions")
+    }
+
+    pub(super) fn has_aof(&self) -> bool {
+        self.setting.persistence == Persistence::Aof
+    }
+
+    /// How long the shard may take to serve once no member is left to wait for.
+    pub(super) fn recovery(&self) -> Duration {
+        match self.wan {
+            Some(_) => RECOVERY + DISTANCE + self.region_delay,
+            None => RECOVERY,
+        }
+    }
+
+    pub(super) fn insist(&mut self, node: usize, line: &str) -> Done {
+        self.trial.insist(node, line)
+    }
+
+    /// Waits until `status` is healthy, which promises that the loss of a region would be survived.
+    pub(super) fn await_protection(&mut self) -> Done {
+        await_health(&mut self.trial)
+    }
+
+    /// Waits until a node in `region` serves a request that is sent from now on, and returns that time.
+    pub(super) fn await_service_in(
+        &self,
+        region: Region,
+        limit: Duration,
+    ) -> Result<Instant, String> {
+        let since = Instant::now();
+        let there = self.wan().nodes_in(region).into_iter();
+        let there = Vec::from_iter(there.map(|node| self.host(node).address()));
+        while since.elapsed() < limit {
+            sleep(POLL);
+            if self
+                .counter
+                .last_server(since)
+                .is_some_and(|it| there.contains(&it))
+            {
+                return Ok(Instant::now());
+            }
+        }
+        Err(format!("{region:?} does not serve within {limit:?}"))
+    }
+
+    /// Checks what the counter's clients have seen.
+    pub(super) fn check_history(&self) -> Done {
+        self.counter.check_leases()?;
+        if self.setting.mode == Mode::Durable {
+            self.counter.check_linearizable()?;
+        }
+        Ok(())
     }
 
     pub(super) fn primary(&self) -> Result<usize, String> {
@@ -178,11 +283,15 @@ impl Stage {
 
     /// Returns the acknowledged writes that the primary lacks and that no earlier call has returned.
     pub(super) fn take_loss(&self) -> Result<Vec<Write>, String> {
-        let deadline = Instant::now() + RECOVERY;
+        let deadline = Instant::now() + self.recovery();
         while Instant::now() < deadline {
             let primary = self.primary().ok().map(|it| self.host(it).address());
             if let Some(lost) = primary.and_then(|it| self.ledger.lost_on(it)) {
                 self.ledger.write_off(&lost);
+                if !lost.is_empty() {
+                    self.counter.check_leases()?;
+                    self.counter.forget();
+                }
                 return Ok(lost);
             }
             sleep(POLL);
@@ -199,7 +308,7 @@ impl Stage {
 
     /// Waits until each running replica of the shard has a write that was acknowledged after this call.
     pub(super) fn await_replicas(&mut self) -> Done {
-        self.expect_service(RECOVERY)?;
+        self.expect_service(self.recovery())?;
         let offset = |host: &Host| {
             host.info("replication", "master_repl_offset")
                 .parse::<u64>()
@@ -251,7 +360,7 @@ impl Stage {
                 return Err(format!("failover has exited with {code}"));
             }
         }
-        let served = self.expect_service(RECOVERY);
+        let served = self.expect_service(self.recovery());
         served.map_err(|error| format!("although it was healthy, {error}"))?;
         match self.setting.mode {
             Mode::Durable => self.expect_no_loss(),
@@ -288,4 +397,50 @@ fn start_group(trial: &mut Trial, layout: Layout, args: &[&str]) -> Option<Host>
     trial.nodes.iter().for_each(Host::start);
     // A trial expects each of its nodes to replicate.
     (layout == Layout::Witness).then(|| trial.nodes.remove(2))
+}
+
+/// Starts the nodes in a random order. The last node is the witness.
+fn start_regions(trial: &mut Trial, layout: Layout, args: &[&str], seed: u64) -> Wan {
+    use Region::{Away, Home, Third};
+    let mode: &[&str] = match layout {
+        Layout::RegionGroup => &["--replication-group", "contract"],
+        _ => &["--cluster-enabled", "yes", "--cluster-primaries", "2"],
+    };
+    let mut rng = Rng::new(seed);
+    // The first seed founds a cluster.
+    let regions = choose(
+        &mut rng,
+        &[
+            [Home, Home, Away, Away, Third],
+            [Away, Home, Away, Home, Third],
+        ],
+    );
+    for (role, region) in ["node 0", "node 1", "node 2", "node 3", "witness"]
+        .into_iter()
+        .zip(regions)
+    {
+        let place = [
+            "--region",
+            region.name(),
+            "--cluster-home-region",
+            Home.name(),
+        ];
+        trial.add(role, &[args, mode, &place].concat());
+    }
+    trial.nodes[4].add_args(&["--witness", "yes"]);
+    trial.set_seeds(regions.len());
+    let hosts = trial.nodes.iter().map(|it| it.id).zip(regions);
+    let wan = Wan::connect(hosts.collect(), &mut rng);
+    for node in shuffled((0..regions.len()).collect(), &mut rng) {
+        trial.nodes[node].start();
+    }
+    wan
+}
+
+fn await_health(trial: &mut Trial) -> Done {
+    let port = trial.nodes[0].port;
+    match trial.exit_code_of(&["status", "--wait", "60"], port)? {
+        0 => Ok(()),
+        code => Err(format!("status --wait has exited with {code}")),
+    }
 }

@@ -8,7 +8,7 @@ use almandine_storage::Rng;
 use super::super::schedule::{choose, send};
 use super::super::trial::{Done, Mode, Persistence, Setting};
 use super::super::verdict::Verdict;
-use super::stage::{Layout, RECOVERY, Stage};
+use super::stage::{Layout, Stage};
 use crate::os::{self, Condition, Survivors};
 
 /// Longer than `shutdown-timeout`, so that a stopping primary cannot wait for its replicas.
@@ -67,7 +67,10 @@ pub(super) const STORIES: &[Story] = &[
         name: "outage",
         // After a restart, durable mode needs two AOFs to compare.
         applies: |layout, setting| match setting.mode {
-            Mode::Durable => layout == Layout::Three && setting.persistence == Persistence::Aof,
+            Mode::Durable => {
+                matches!(layout, Layout::Three | Layout::RegionGroup)
+                    && setting.persistence == Persistence::Aof
+            }
             _ => layout != Layout::Pair,
         },
         run: lose_power_and_one_host,
@@ -83,7 +86,7 @@ fn has_files(setting: Setting) -> bool {
     setting.persistence != Persistence::None
 }
 
-fn shuffled(mut nodes: Vec<usize>, rng: &mut Rng) -> Vec<usize> {
+pub(super) fn shuffled(mut nodes: Vec<usize>, rng: &mut Rng) -> Vec<usize> {
     for last in (1..nodes.len()).rev() {
         nodes.swap(last, rng.below(last + 1));
     }
@@ -111,7 +114,7 @@ fn restart_in_any_order(stage: &mut Stage, rng: &mut Rng) -> Done {
             pause_briefly(rng);
         }
         let load = match rng.below(6) {
-            0 => stage.wait + RECOVERY,
+            0 => stage.wait + stage.recovery(),
             _ => Duration::ZERO,
         };
         let slow = stage.host(choose(rng, &nodes));
@@ -122,7 +125,7 @@ fn restart_in_any_order(stage: &mut Stage, rng: &mut Rng) -> Done {
             stage.start(node);
         }
         stage.delay_stream(Duration::ZERO);
-        stage.expect_service(load + lag + RECOVERY)?;
+        stage.expect_service(load + lag + stage.recovery())?;
         stage.expect_no_loss()?;
         sleep(load);
         stage.await_replicas()?;
@@ -158,7 +161,7 @@ fn start_the_primary_last(stage: &mut Stage, _: &mut Rng) -> Done {
         .for_each(|&it| stage.start(it));
     sleep(PAUSE);
     stage.start(primary);
-    stage.expect_service(RECOVERY)?;
+    stage.expect_service(stage.recovery())?;
     stage.expect_no_loss()
 }
 
@@ -178,14 +181,14 @@ fn restart_ahead_of_the_replicas(stage: &mut Stage, _: &mut Rng) -> Done {
     let primary = stop_ahead_of_the_replicas(stage)?;
     sleep(PAUSE);
     stage.start(primary);
-    stage.expect_service(RECOVERY)?;
+    stage.expect_service(stage.recovery())?;
     stage.expect_no_loss()
 }
 
 /// The wait for a primary that has stopped cleanly has an end.
 fn stop_for_good(stage: &mut Stage, _: &mut Rng) -> Done {
     stop_ahead_of_the_replicas(stage)?;
-    stage.expect_service(stage.wait + RECOVERY)?;
+    stage.expect_service(stage.wait + stage.recovery())?;
     expect_bounded_loss(stage)
 }
 
@@ -194,22 +197,22 @@ fn restart_without_a_replica(stage: &mut Stage, rng: &mut Rng) -> Done {
     let primary = stage.primary()?;
     stage.stop(choose(rng, &stage.replicas()?))?;
     sleep(choose(rng, &[PAUSE, stage.wait + PAUSE]));
-    stage.expect_service(RECOVERY)?;
+    stage.expect_service(stage.recovery())?;
     stage.stop(primary)?;
     pause_briefly(rng);
     stage.start(primary);
-    stage.expect_service(RECOVERY)?;
+    stage.expect_service(stage.recovery())?;
     stage.expect_no_loss()
 }
 
-fn crash(stage: &Stage, node: usize, rng: &mut Rng) {
+pub(super) fn crash(stage: &Stage, node: usize, rng: &mut Rng) {
     match rng.below(2) {
         0 => stage.host(node).kill(),
         _ => os::cut_power(stage.host(node).id, Survivors::TornAppends),
     }
 }
 
-fn expect_bounded_loss(stage: &Stage) -> Done {
+pub(super) fn expect_bounded_loss(stage: &Stage) -> Done {
     if stage.setting.mode == Mode::Durable {
         return stage.expect_no_loss();
     }
@@ -238,7 +241,7 @@ fn crash_far_ahead_of_the_replicas(stage: &mut Stage, rng: &mut Rng) -> Done {
 fn crash_with_lag(stage: &mut Stage, lag: Duration, rng: &mut Rng) -> Done {
     let primary = stage.primary()?;
     if !lag.is_zero() {
-        stage.delay_stream(lag + 2 * RECOVERY);
+        stage.delay_stream(lag + 2 * stage.recovery());
     }
     sleep(lag);
     crash(stage, primary, rng);
@@ -256,8 +259,8 @@ fn crash_with_lag(stage: &mut Stage, lag: Duration, rng: &mut Rng) -> Done {
         _ => lag <= stage.validity / 2,
     };
     if is_permitted {
-        stage.expect_service(RECOVERY)?;
-    } else if !stage.serves_within(stage.wait + RECOVERY) {
+        stage.expect_service(stage.recovery())?;
+    } else if !stage.serves_within(stage.wait + stage.recovery()) {
         return return_to_a_shard_that_waits(stage, primary, restarts_all);
     }
     expect_bounded_loss(stage)
@@ -270,12 +273,12 @@ fn return_to_a_shard_that_waits(stage: &mut Stage, primary: usize, has_restarted
     // Without an AOF, durable mode keeps a write only while some member keeps running.
     if stage.setting.mode == Mode::Durable && !has_aof && !has_restarted {
         // Acknowledged writes are gone, and only an operator may accept that.
-        if stage.serves_within(RECOVERY) {
+        if stage.serves_within(stage.recovery()) {
             return stage.expect_no_loss();
         }
         send(stage.host(primary), "CLUSTER FAILOVER TAKEOVER".to_owned());
     }
-    stage.expect_service(RECOVERY)?;
+    stage.expect_service(stage.recovery())?;
     match has_aof {
         true => expect_bounded_loss(stage),
         false => stage.take_loss().map(drop),
@@ -299,8 +302,8 @@ fn lose_power_and_one_host(stage: &mut Stage, rng: &mut Rng) -> Done {
         }
     }
     stage.expect_service(match stage.setting.persistence {
-        Persistence::None => RECOVERY,
-        _ => stage.wait + RECOVERY,
+        Persistence::None => stage.recovery(),
+        _ => stage.wait + stage.recovery(),
     })?;
     if stage.setting.mode == Mode::Durable {
         return stage.expect_no_loss();
@@ -327,7 +330,7 @@ fn judge_lasting_faults(stage: &mut Stage, rng: &mut Rng) -> Done {
             .count()
             == 1;
         let (setting, repair) = match rng.below(6) {
-            0 => ("min-replicas-to-write 3", "min-replicas-to-write 0"),
+            0 => ("min-replicas-to-write 4", "min-replicas-to-write 0"),
             1 => ("maxmemory 1", "maxmemory 0"),
             2 => {
                 os::jump_clock(stage.host(replica).id, HOUR_MS);
@@ -362,6 +365,6 @@ fn judge_lasting_faults(stage: &mut Stage, rng: &mut Rng) -> Done {
     let stopped = stage.all().into_iter().filter(|&it| !stage.is_running(it));
     stopped.for_each(|node| stage.start(node));
     // The streams that are already delayed, and a shard that has lost data, both need this long.
-    stage.expect_service(stage.wait + RECOVERY)?;
+    stage.expect_service(stage.wait + stage.recovery())?;
     stage.take_loss().map(drop)
 }

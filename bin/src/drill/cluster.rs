@@ -12,6 +12,8 @@ const SLOTS: usize = 16_384;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Shape {
     pub(super) roles: &'static [NodeRole],
+    /// The region of each node, or none at all.
+    pub(super) regions: &'static [&'static str],
     pub(super) shards: usize,
     pub(super) args: &'static [&'static str],
 }
@@ -38,7 +40,8 @@ impl DrillCluster {
                 NodeRole::Data => letter.to_string(),
                 NodeRole::Witness => "witness".to_owned(),
             };
-            nodes.add(&name, *role)?;
+            let region = shape.regions.get(nodes.count()).copied();
+            nodes.add(&name, *role, region)?;
         }
         Ok(DrillCluster {
             nodes,

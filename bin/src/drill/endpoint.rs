@@ -20,6 +20,7 @@ const SHAPE: Shape = Shape {
     roles: &[Data, Data, Data, Data, Witness],
     shards: 2,
     // The long timeout keeps a busy host from failing the drill, which prints how long the clients waited.
+    regions: &[],
     args: &["--ack-mode", "durable", "--endpoint-timeout", "15000"],
 };
 const ENTRY_NODE: usize = 4;

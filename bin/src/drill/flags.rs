@@ -10,6 +10,8 @@ const AFTER_HELP: &str = "\
 reverse: kills the primary of two nodes, promotes the replica with CLUSTER FAILOVER FORCE and restarts the old \
 primary, which rejoins as a replica. Then repeats with the roles reversed.
 automatic: kills the primary of three nodes and waits for automatic failover.
+region: kills both nodes of the home region of a durable cluster, waits until the other region serves after the \
+default delay, restarts them and waits for the return. It runs only if it is selected.
 --endpoint: each round has a switchover, a kill, a freeze and a reshard in a durable cluster. Its clients never retry \
 or reconnect, and any error fails the drill.
 Exits with 0 if no confirmed write was lost or duplicated and no step timed out. Otherwise exits with 1 and keeps the \
@@ -45,6 +47,7 @@ pub(crate) struct Options {
 enum Selection {
     Reverse,
     Automatic,
+    Region,
     All,
 }
 
@@ -54,6 +57,7 @@ impl Options {
         match self.scenario {
             Selection::Reverse => &[Scenario::Reverse],
             Selection::Automatic => &[Scenario::Automatic],
+            Selection::Region => &[Scenario::Region],
             Selection::All => &[Scenario::Reverse, Scenario::Automatic],
         }
     }

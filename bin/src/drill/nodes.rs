@@ -111,6 +111,7 @@ pub(super) enum NodeRole {
 struct Node {
     name: String,
     role: NodeRole,
+    region: Option<&'static str>,
     dir: PathBuf,
     port: u16,
     bus_port: u16,
@@ -139,7 +140,12 @@ impl Nodes {
     }
 
     /// Adds and starts a node.
-    pub(super) fn add(&mut self, name: &str, role: NodeRole) -> Result<(), String> {
+    pub(super) fn add(
+        &mut self,
+        name: &str,
+        role: NodeRole,
+        region: Option<&'static str>,
+    ) -> Result<(), String> {
         let index = self.nodes.len();
         let dir = self.dir.join(name);
         fs::create_dir_all(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
@@ -147,6 +153,7 @@ impl Nodes {
         self.nodes.push(Node {
             name: name.to_owned(),
             role,
+            region,
             dir,
             port: port()?,
             bus_port: port()?,
@@ -195,6 +202,9 @@ impl Nodes {
         let node = &self.nodes[index];
         let mut command = node_command(&node.dir, node.port, node.bus_port, node.endpoint_port)?;
         command.args(["--cluster-enabled", "yes"]).args(self.args);
+        if let Some(region) = node.region {
+            command.args(["--region", region]);
+        }
         if node.role == NodeRole::Witness {
             command.args(["--witness", "yes"]);
         }
@@ -214,6 +224,10 @@ impl Nodes {
 
     pub(super) fn name(&self, index: usize) -> &str {
         &self.nodes[index].name
+    }
+
+    pub(super) fn region(&self, index: usize) -> Option<&'static str> {
+        self.nodes[index].region
     }
 
     /// Returns a node's client address.

@@ -30,6 +30,21 @@ const GAP_MAX: Duration = Duration::from_secs(15);
 /// Time allowed for a restarted node to rejoin as a replica.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
+const HOME_REGION: &str = "east";
+/// The write outage must last this long, which is the default of `cluster-region-failover-delay`.
+const REGION_DELAY: Duration = Duration::from_secs(10);
+/// Each round doubles the wait before the return, up to 64 times its first second.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(90);
+const REGION_ARGS: &[&str] = &[
+    "--cluster-home-region",
+    HOME_REGION,
+    "--cluster-region-return-delay",
+    "1000",
+    // In async mode, a neighbour that is lost with the primary could confirm a write.
+    "--ack-mode",
+    "durable",
+];
+
 /// A failover scenario, selected with `--scenario`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scenario {
@@ -37,6 +52,8 @@ pub(super) enum Scenario {
     Reverse,
     /// Three nodes: kill the primary, wait for automatic failover, restart.
     Automatic,
+    /// Two nodes in each of two regions, and a witness: kill the home region, wait for the other, restart, wait for the return.
+    Region,
 }
 
 impl Scenario {
@@ -44,14 +61,28 @@ impl Scenario {
         match self {
             Scenario::Reverse => "reverse",
             Scenario::Automatic => "automatic",
+            Scenario::Region => "region",
         }
     }
 
-    fn node_roles(self, has_witness: bool) -> &'static [NodeRole] {
+    fn shape(self, has_witness: bool) -> Shape {
+        use NodeRole::{Data, Witness};
+        let local = |roles| Shape {
+            roles,
+            regions: &[],
+            shards: 1,
+            args: &[],
+        };
         match (self, has_witness) {
-            (Scenario::Reverse, _) => &[NodeRole::Data, NodeRole::Data],
-            (Scenario::Automatic, false) => &[NodeRole::Data, NodeRole::Data, NodeRole::Data],
-            (Scenario::Automatic, true) => &[NodeRole::Data, NodeRole::Data, NodeRole::Witness],
+            (Scenario::Reverse, _) => local(&[Data, Data]),
+            (Scenario::Automatic, false) => local(&[Data, Data, Data]),
+            (Scenario::Automatic, true) => local(&[Data, Data, Witness]),
+            (Scenario::Region, _) => Shape {
+                roles: &[Data, Data, Data, Data, Witness],
+                regions: &[HOME_REGION, HOME_REGION, "west", "west", "north"],
+                shards: 1,
+                args: REGION_ARGS,
+            },
         }
     }
 
@@ -60,6 +91,9 @@ impl Scenario {
             (Scenario::Reverse, _) => "two nodes, manual failover with CLUSTER FAILOVER FORCE",
             (Scenario::Automatic, false) => "three nodes, automatic failover",
             (Scenario::Automatic, true) => "two nodes and a witness, automatic failover",
+            (Scenario::Region, _) => {
+                "A and B in the home region, C and D in another, and a witness in a third"
+            }
         }
     }
 
@@ -67,7 +101,7 @@ impl Scenario {
     fn failovers(self) -> usize {
         match self {
             Scenario::Reverse => 2,
-            Scenario::Automatic => 1,
+            Scenario::Automatic | Scenario::Region => 1,
         }
     }
 }
@@ -87,11 +121,7 @@ pub(super) fn run(
         let description = scenario.description(options.has_witness);
         report.heading(&format!("{}: {description}", scenario.name()));
         let dir = dir.join(scenario.name());
-        let shape = Shape {
-            roles: scenario.node_roles(options.has_witness),
-            shards: 1,
-            args: &[],
-        };
+        let shape = scenario.shape(options.has_witness);
         let cluster = DrillCluster::start(&dir, processes, shape)?;
         let mut run = DrillRun {
             scenario: *scenario,
@@ -169,12 +199,15 @@ impl DrillRun<'_> {
         let started_at = Instant::now();
         wait_for_writes(progress, 0, writes)?;
         thread::sleep(SETTLE_TIME.saturating_sub(started_at.elapsed()));
+        let (victims, names) = self.victims(killed);
         self.report.step(&format!(
-            "{} writes acknowledged; killing {name} (kill -9)",
+            "{} writes acknowledged; killing {names} (kill -9)",
             progress.count(0)
         ));
         progress.mark(0);
-        self.cluster.nodes.kill(killed);
+        for &node in &victims {
+            self.cluster.nodes.kill(node);
+        }
         if self.scenario == Scenario::Reverse {
             self.force_failover(killed)?;
         }
@@ -190,11 +223,17 @@ impl DrillRun<'_> {
             "writes resumed {:.3} s after the kill; {roles}",
             gap.as_secs_f64()
         ));
+        if self.scenario == Scenario::Region && gap < REGION_DELAY {
+            return Err("the other region did not wait for the delay".to_owned());
+        }
         wait_for_writes(progress, 0, RECOVERY_WRITES)?;
+        let new_primary = self.cluster.nodes.name(self.cluster.primary(0)?).to_owned();
         let started_at = Instant::now();
-        self.report.step(&format!("restarting {name}"));
-        self.cluster.nodes.start(killed)?;
-        if !wait_until(REJOIN_TIMEOUT, || self.cluster.is_replicating(killed)) {
+        self.report.step(&format!("restarting {names}"));
+        for &node in victims.iter().rev() {
+            self.cluster.nodes.start(node)?;
+        }
+        if !wait_until(REJOIN_TIMEOUT, || self.has_rejoined(killed)) {
             return Err(format!(
                 "{name} did not rejoin as a replica within {} s of its restart; {}",
                 REJOIN_TIMEOUT.as_secs(),
@@ -207,9 +246,11 @@ impl DrillRun<'_> {
             "{name} is in sync {:.3} s after its restart; {roles}",
             rejoin_time.as_secs_f64()
         ));
+        if self.scenario == Scenario::Region {
+            self.await_return()?;
+        }
         self.cluster.wait_until_healthy()?;
         wait_for_writes(progress, 0, RECOVERY_WRITES)?;
-        let new_primary = self.cluster.nodes.name(self.cluster.primary(0)?);
         Ok(Failover {
             scenario: self.scenario.name(),
             change: format!("{name} -> {new_primary}"),
@@ -217,6 +258,42 @@ impl DrillRun<'_> {
             rejoin_time,
             verifications: Vec::new(),
         })
+    }
+
+    /// Returns the nodes to kill and their names: the neighbours of the primary in its region, and then the primary.
+    fn victims(&self, primary: usize) -> (Vec<usize>, String) {
+        let nodes = &self.cluster.nodes;
+        let is_neighbour = |&node: &usize| {
+            node != primary
+                && nodes.region(node).is_some()
+                && nodes.region(node) == nodes.region(primary)
+        };
+        let victims = Vec::from_iter(nodes.data_nodes().filter(is_neighbour).chain([primary]));
+        let names = Vec::from_iter(victims.iter().map(|&node| nodes.name(node))).join(" and ");
+        (victims, names)
+    }
+
+    fn has_rejoined(&self, node: usize) -> bool {
+        // On a slow host, the role can be back before a check has seen the node as a replica.
+        let is_back = self.scenario == Scenario::Region && self.cluster.primary(0) == Ok(node);
+        is_back || self.cluster.is_replicating(node)
+    }
+
+    fn await_return(&self) -> Result<(), String> {
+        let is_at_home = |node| self.cluster.nodes.region(node) == Some(HOME_REGION);
+        let has_returned = wait_until(RETURN_TIMEOUT, || {
+            self.cluster.primary(0).is_ok_and(is_at_home)
+        });
+        let roles = self.cluster.roles();
+        if !has_returned {
+            return Err(format!(
+                "the primary did not return to the home region; {roles}"
+            ));
+        }
+        self.report.step(&format!(
+            "the primary has returned to the home region; {roles}"
+        ));
+        Ok(())
     }
 
     /// Promotes the surviving replica with CLUSTER FAILOVER FORCE.

@@ -47,6 +47,19 @@ fn all_scenarios_pass_and_clean_up() {
 }
 
 #[test]
+fn the_loss_of_a_region_is_staged_and_the_primary_returns() {
+    let run = almandine(&["drill", "--scenario", "region", "--writers", "1"]);
+    assert_eq!((run.code, run.err.as_str()), (0, ""), "{}", run.out);
+    for expected in [
+        "killing B and A (kill -9)",
+        "the primary has returned to the home region",
+        "PASSED: 1 failovers, ",
+    ] {
+        assert!(run.out.contains(expected), "{expected}: {}", run.out);
+    }
+}
+
+#[test]
 fn the_endpoint_hides_every_event() {
     let run = almandine(&["drill", "--endpoint", "--writers", "2"]);
     assert_eq!((run.code, run.err.as_str()), (0, ""), "{}", run.out);

@@ -49,7 +49,8 @@ tls:
   http: false
 
 # Each node's availability-zone. none; host: the name of its Kubernetes node; zone: the pod's
-# topology.kubernetes.io/zone label. With host or zone, the scheduler must also spread the pods evenly over them.
+# topology.kubernetes.io/zone label; region: that too, and its region from the label topology.kubernetes.io/region.
+# Except with none, the scheduler must also spread the pods evenly over the hosts, zones or regions.
 failureDomain: none
 
 # maxmemory is the memory request, but at most two thirds of the limit, and 200 MiB below it, down to 16 MiB.

@@ -88,6 +88,25 @@ fn plain_manifests_are_the_output_of_the_chart() {
 
 #[test]
 #[ignore = "needs Helm"]
+fn pods_get_their_region_and_zone_from_their_labels() {
+    let values = "--set=failureDomain=region,config.cluster-home-region=east";
+    let manifests = Chart::find()
+        .helm(&["template", "test", values])
+        .success()
+        .to_owned();
+    for expected in [
+        "name: ALMANDINE_REGION",
+        "metadata.labels['topology.kubernetes.io/region']",
+        "metadata.labels['topology.kubernetes.io/zone']",
+        "topologyKey: topology.kubernetes.io/region",
+        "--cluster-home-region",
+    ] {
+        assert!(manifests.contains(expected), "{expected}: {manifests}");
+    }
+}
+
+#[test]
+#[ignore = "needs Helm"]
 fn invalid_values_are_rejected() {
     let chart = Chart::find();
     for (values, reason) in [

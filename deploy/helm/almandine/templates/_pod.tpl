@@ -106,7 +106,7 @@ spec:
     {{- end }}
   {{- if ne .Values.failureDomain "none" }}
   topologySpreadConstraints:
-    - topologyKey: {{ eq .Values.failureDomain "zone" | ternary "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
+    - topologyKey: {{ eq .Values.failureDomain "host" | ternary "kubernetes.io/hostname" (printf "topology.kubernetes.io/%s" .Values.failureDomain) }}
       maxSkew: 1
       whenUnsatisfiable: DoNotSchedule
       nodeTaintsPolicy: Honor
@@ -151,7 +151,11 @@ spec:
         - name: ALMANDINE_STANDBY_SENTINEL_PASSWORD
           valueFrom: {secretKeyRef: {name: {{ quote $.Values.standby.existingSecret }}, key: {{ quote . }}}}
         {{- end }}
-        {{- if eq .Values.failureDomain "zone" }}
+        {{- if eq .Values.failureDomain "region" }}
+        - name: ALMANDINE_REGION
+          valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/region']"}}
+        {{- end }}
+        {{- if has .Values.failureDomain (list "zone" "region") }}
         - name: ALMANDINE_AVAILABILITY_ZONE
           valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
         {{- else if eq .Values.failureDomain "host" }}

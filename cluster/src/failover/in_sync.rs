@@ -99,6 +99,7 @@ struct ShardSyncState {
     readmission: Readmission,
     /// The last replica whose attempt to join has failed. The next one in order gets the next turn.
     failed_last: Option<NodeId>,
+    created_at: u64,
     sampled_at: u64,
     /// The primary's offsets for as long as an acknowledgement can be under way, oldest first.
     in_flight: VecDeque<LagSample>,
@@ -389,6 +390,7 @@ impl ShardSyncState {
             open_revision: None,
             readmission: Readmission::default(),
             failed_last: None,
+            created_at: now,
             sampled_at: now,
             in_flight: VecDeque::new(),
         }
@@ -484,9 +486,14 @@ impl ShardSyncState {
             sample.at = (sample.at + stall_ms).min(now);
             // The stream of a primary that replicates from elsewhere can become shorter, by a rewind or a full resync.
             sample.offset = sample.offset.min(progress.offset);
+            let is_excused = match acked {
+                Some(_) => progress.is_isr_timeout_extended,
+                // Otherwise every failover would leave only the new primary's own region in the set for a while.
+                None => now < self.created_at + detector.handshake_allowance_ms(replica),
+            };
             if is_reachable(replica) && acked.is_some_and(|acked| acked >= sample.offset) {
                 *sample = reached;
-            } else if progress.is_isr_timeout_extended && is_reachable(replica) && acked.is_some() {
+            } else if is_reachable(replica) && is_excused {
                 sample.at = now;
             }
         }

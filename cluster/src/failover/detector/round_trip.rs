@@ -101,6 +101,11 @@ impl Detector {
         allowance_for(measured.unwrap_or(self.distances.longest_ms))
     }
 
+    /// Returns the time that a distant replica needs to open its link, which takes about ten round trips.
+    pub(in crate::failover) fn handshake_allowance_ms(&self, replica: NodeId) -> u64 {
+        3 * self.allowance_ms(replica)
+    }
+
     /// Returns the allowance for the most distant peer.
     pub(in crate::failover) fn longest_allowance_ms(&self) -> u64 {
         allowance_for(self.distances.longest_ms)

@@ -182,6 +182,23 @@ impl Connection {
         self.line().await
     }
 
+    /// Like [`Connection::call`] for several requests, in one round trip.
+    pub(super) async fn call_all<const N: usize>(
+        &mut self,
+        requests: [&[&str]; N],
+    ) -> Result<[String; N], LinkError> {
+        let mut bytes = Vec::new();
+        for words in requests {
+            write_request(words.iter().map(|word| word.as_bytes()), &mut bytes);
+        }
+        self.send(&bytes).await?;
+        let mut replies = [const { String::new() }; N];
+        for reply in &mut replies {
+            *reply = self.line().await?;
+        }
+        Ok(replies)
+    }
+
     pub(super) async fn replconf(&mut self, name: &str, value: &str) -> Result<String, LinkError> {
         let words = ["REPLCONF", name, value];
         self.call(&words.map(str::as_bytes)).await

@@ -45,13 +45,18 @@ pub(super) async fn perform(
     };
     // The primary may not support these options, so errors are ignored.
     let (ip, port) = (&params.replica_announce_ip, port.to_string());
-    connection.replconf("listening-port", &port).await?;
+    // After a failover, durable writes wait for this handshake, so it saves round trips.
+    let [_, capabilities, _] = connection
+        .call_all([
+            &["REPLCONF", "listening-port", &port],
+            &Vec::from_iter(CAPABILITIES.split(' ')),
+            &["REPLCONF", "version", VALKEY_VERSION],
+        ])
+        .await?;
     if !ip.is_empty() {
         connection.replconf("ip-address", ip).await?;
     }
-    let capabilities = Vec::from_iter(CAPABILITIES.split(' ').map(str::as_bytes));
-    let answers_probes = connection.call(&capabilities).await? == "+PROBES";
-    connection.replconf("version", VALKEY_VERSION).await?;
+    let answers_probes = capabilities == "+PROBES";
     let lists_hot_keys = answers_probes
         && node.tier.is_some()
         && connection.replconf("capa", "hot-keys").await? == "+HOT-KEYS";
@@ -93,16 +98,21 @@ async fn identify(
     view: &ClusterView,
 ) -> Result<Option<(History, u64)>, LinkError> {
     let myself = view.myself.to_hex();
-    let reply = connection.replconf("node-id", &myself).await?;
     let Some(primary) = view.primary() else {
         // A group's primary replicates from a server outside the group, which the operator has named.
+        connection.replconf("node-id", &myself).await?;
         return Ok(None);
     };
-    if reply.starts_with(UNKNOWN_OPTION) {
+    let expected = format!("{}:{primary}", view.topology.cluster);
+    let [greeting, reply] = connection
+        .call_all([
+            &["REPLCONF", "node-id", &myself],
+            &["REPLCONF", "primary-id", &expected],
+        ])
+        .await?;
+    if greeting.starts_with(UNKNOWN_OPTION) {
         return Err(LinkError::WrongNode("it is a standalone server".to_owned()));
     }
-    let expected = format!("{}:{primary}", view.topology.cluster);
-    let reply = connection.replconf("primary-id", &expected).await?;
     if let Some(Ok(position)) = reply.strip_prefix('+').map(History::parse) {
         Ok(Some(position))
     } else if reply.starts_with(UNKNOWN_OPTION) {

@@ -198,7 +198,7 @@ fn lost_quorum(facts: &Facts, stops_writes: bool) -> Option<Finding> {
         return Some(Finding::new(
             Health::Unavailable,
             "the Raft quorum is lost",
-            "Start the missing voters. To continue without them, run `almandine failover`, which shows what may be lost.",
+            facts.remedy_behind_a_cut().unwrap_or(QUORUM_REMEDY),
         ));
     }
     // The primary of a pair needs no lease.
@@ -339,6 +339,7 @@ fn node(facts: &Facts, index: usize) -> Option<Finding> {
 }
 
 const LAG_REMEDY: &str = "Check the network, CPU and disk of the replica. Until it has caught up, the loss of the primary would lose those writes or stop the shard.";
+const QUORUM_REMEDY: &str = "Start the missing voters. To continue without them, run `almandine failover`, which shows what may be lost.";
 const PROMOTION_REMEDY: &str = "Start the nodes that are down. To continue without them, run `almandine failover`, which shows what may be lost.";
 const IMPAIRMENT_REMEDY: &str = "Check its log and its free disk space.";
 
@@ -350,7 +351,10 @@ fn by_state(facts: &Facts, index: usize) -> Option<(String, &'static str)> {
         State::Unknown if node.report.cause.is_none() => return None,
         State::Unknown => ("reports a problem", "Check its log."),
         State::NoQuorum if facts.lacks_quorum() && !node.owns_keys() => return None,
-        State::NoQuorum if facts.lacks_quorum() => ("has no quorum", PROMOTION_REMEDY),
+        State::NoQuorum if facts.lacks_quorum() => (
+            "has no quorum",
+            facts.remedy_behind_a_cut().unwrap_or(PROMOTION_REMEDY),
+        ),
         State::NoQuorum => (
             "is cut off from the quorum",
             "Check the network between the nodes' bus ports.",

@@ -4,7 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Facts, Finding, Health, Mode, NodeFacts, Redundancy, Role, State, VOTERS_MIN, list};
+use super::{
+    Facts, Finding, Health, Mode, NodeFacts, Recency, Redundancy, Role, State, VOTERS_MIN, list,
+};
+
+/// Longer than the interval between heartbeats, plus that between the samples of the lag.
+const SILENCE_MAX_MS: u64 = 3000;
 
 /// A node's part of this, in its report.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -48,7 +53,7 @@ pub struct Region {
     pub running: usize,
     pub primaries: usize,
     pub voters: usize,
-    /// The age of the oldest write that one of its linked replicas lacks, or `None` if it has none.
+    /// The age of the oldest write that one of its linked replicas may lack, or `None` if it has none.
     pub lag_ms: Option<u64>,
     pub round_trips_ms: BTreeMap<String, u64>,
     /// Whether all keys would be writable without the region, and without an operator.
@@ -95,7 +100,7 @@ impl Region {
             running: nodes().filter(|it| it.error.is_none()).count(),
             primaries: nodes().filter(|it| it.owns_keys()).count(),
             voters: nodes().filter(|it| it.is_voter()).count(),
-            lag_ms: nodes().filter(is_linked).map(|it| it.vitals().lag_ms).max(),
+            lag_ms: nodes().filter(is_linked).map(NodeFacts::lag_ms).max(),
             round_trips_ms,
             is_loss_survived: is_ready && redundancy.survives(is_lost),
         }
@@ -105,6 +110,14 @@ impl Region {
 impl NodeFacts {
     fn is_in_region(&self, name: &str) -> bool {
         self.region.as_deref() == Some(name)
+    }
+
+    /// A replica behind a cut does not learn of new writes, so it may lack all since it was last current.
+    fn lag_ms(&self) -> u64 {
+        match self.report.recency {
+            Recency::Measured { age_ms, silence_ms } if silence_ms > SILENCE_MAX_MS => age_ms,
+            _ => self.vitals().lag_ms,
+        }
     }
 
     fn home_wait(&self) -> Option<HomeWait> {
@@ -117,6 +130,15 @@ impl Facts {
     fn region_names(&self) -> BTreeSet<&str> {
         let members = self.nodes.iter().filter(|_| self.mode != Mode::Standalone);
         members.filter_map(|it| it.region.as_deref()).collect()
+    }
+
+    /// Returns the remedy for a lost quorum, if the voters that do not answer may have one in other regions.
+    pub(super) fn remedy_behind_a_cut(&self) -> Option<&'static str> {
+        let redundancy = self.redundancy();
+        let missing = redundancy.voters - redundancy.running_voters.len();
+        (missing >= redundancy.quorum() && !self.region_names().is_empty()).then_some(
+            "Run `almandine status` in another region. If this one is only cut off, the others take over, and a failover here would create a second primary. If they are down, start them.",
+        )
     }
 
     /// Has several names only if the flags of the data nodes differ.
@@ -213,16 +235,13 @@ fn misplaced_voters(facts: &Facts) -> Option<Finding> {
     let text = format!("the loss of region {fatal} would leave no quorum");
     let running = facts.nodes.iter().filter(|it| !it.is_suspected);
     let running = BTreeSet::from_iter(running.filter_map(|it| it.region.as_deref()));
-    Some(if running.len() >= VOTERS_MIN {
-        Finding::new(
-            Health::Degraded,
-            text,
-            "Wait a few seconds for the votes to move.",
-        )
-    } else {
-        let remedy = "Run a node in a third region. With --witness it holds no data.";
-        Finding::new(Health::Healthy, text, remedy)
-    })
+    if running.len() >= VOTERS_MIN {
+        let remedy = "Wait a few seconds for the votes to move.";
+        return Some(Finding::new(Health::Degraded, text, remedy));
+    }
+    // A third region that is down has findings of its own.
+    let remedy = "Run a node in a third region. With --witness it holds no data.";
+    (names.len() < VOTERS_MIN).then(|| Finding::new(Health::Healthy, text, remedy))
 }
 
 fn unusable_home(facts: &Facts) -> Option<Finding> {
@@ -230,15 +249,22 @@ fn unusable_home(facts: &Facts) -> Option<Finding> {
     let home = homes.first()?;
     let is_there = |it: &NodeFacts| it.role != Role::Witness && it.is_in_region(home);
     let is_unknown = |it: &NodeFacts| it.region.is_none() && it.error.is_some();
-    let text = if homes.len() > 1 {
-        format!("the nodes name different home regions: {}", list(&homes))
-    } else if facts.nodes.iter().any(|it| is_there(it) || is_unknown(it)) {
-        return None;
-    } else {
-        format!("no data node is in the home region, {home}")
-    };
     let remedy = "Run `almandine cli CONFIG SET cluster-home-region NAME` with the right name. It applies to all nodes.";
-    Some(Finding::new(Health::Healthy, text, remedy))
+    if homes.len() > 1 {
+        let text = format!("the nodes name different home regions: {}", list(&homes));
+        return Some(Finding::new(Health::Healthy, text, remedy));
+    }
+    if facts.nodes.iter().any(|it| is_there(it) || is_unknown(it)) {
+        return None;
+    }
+    // An evacuation to a mistyped name must not look like a success. A node without a region may still be getting one.
+    let health = if facts.nodes.iter().all(|it| it.region.is_some()) {
+        Health::Degraded
+    } else {
+        Health::Healthy
+    };
+    let text = format!("no data node is in the home region, {home}");
+    Some(Finding::new(health, text, remedy))
 }
 
 fn nodes_without_region(facts: &Facts) -> Option<Finding> {

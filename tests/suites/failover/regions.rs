@@ -84,8 +84,7 @@ fn a_lost_region_is_replaced_after_the_delay_and_gets_its_primary_back() {
     let first = wait_for_writer(&nodes, "east");
     nodes.call_ok(first, "SET before 1");
     let lost_at = Instant::now();
-    // The replica goes first, so that it cannot take over in between.
-    for node in [5 - first, first] {
+    for node in [first, 5 - first] {
         nodes.kill(node);
     }
     let stand_in = wait_for_writer(&nodes, "west");
@@ -173,6 +172,20 @@ fn a_cut_between_the_data_regions_moves_raft_leadership_and_nothing_else() {
     assert_eq!(status["health"], "degraded", "{status}");
     assert_eq!(region(&status, "east")["loss_survived"], false, "{status}");
     assert_eq!(region(&status, "west")["voters"], 2, "{status}");
+    wait_for_status(nodes.port(WITNESS), |status| {
+        region(status, "west")["lag_ms"].as_u64() > Some(3000)
+    });
+}
+
+#[test]
+fn status_in_a_region_without_a_quorum_warns_of_a_second_primary() {
+    let mut nodes = start_group(&[]);
+    let primary = wait_for_writer(&nodes, "east");
+    for node in [0, 1, WITNESS] {
+        nodes.kill(node);
+    }
+    let status = wait_for_status(nodes.port(primary), |it| it["health"] == "unavailable");
+    assert!(status.to_string().contains("second primary"), "{status}");
 }
 
 #[test]
@@ -208,15 +221,14 @@ fn a_new_cluster_has_its_primaries_at_home_and_a_copy_and_votes_in_each_region()
 #[test]
 fn status_explains_a_missing_third_region_and_an_unknown_home() {
     let nodes = start(Plan::new().mode(ClusterMode::Group), &REGIONS[1..4], &[]);
-    nodes.call_ok(0, "CONFIG SET cluster-home-region eats");
     let has = |status: &Json, text: &str| status["warnings"].to_string().contains(text);
+    wait_for_status(nodes.port(0), |it| {
+        has(it, "the loss of region east would leave no quorum") && it["health"] == "healthy"
+    });
+    nodes.call_ok(0, "CONFIG SET cluster-home-region eats");
     let status = wait_for_status(nodes.port(0), |it| {
         has(it, "no data node is in the home region, eats")
     });
-    assert!(
-        has(&status, "the loss of region east would leave no quorum"),
-        "{status}"
-    );
-    assert_eq!(status["health"], "healthy", "{status}");
+    assert_eq!(status["health"], "degraded", "{status}");
     assert!(nodes.call(0, "CONFIG SET region <b>").is_error());
 }

@@ -25,6 +25,8 @@ use crate::actors::task;
 
 /// The interval at which the heartbeats are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The check of a distant peer gets this many round trips more: those of TCP, TLS and the login, and for lost packets.
+const LINK_ROUND_TRIPS: u32 = 14;
 
 #[derive(Default)]
 pub(super) struct Peers {
@@ -157,9 +159,10 @@ async fn check_link(
         return Ok(Link::default());
     };
     let link = rehearse_link((&node, &handshakes), &view, (peer, address), users);
+    let limit = TIMEOUT + LINK_ROUND_TRIPS * round_trip(&node, peer).unwrap_or_default();
     let (link, bus_link) = tokio::join!(
-        timeout(TIMEOUT, link),
-        timeout(TIMEOUT, reach_bus(bus, &params))
+        timeout(limit, link),
+        timeout(limit, reach_bus(bus, &params))
     );
     let defect = |kind, text| Defect {
         kind,
@@ -180,6 +183,13 @@ async fn check_link(
         capabilities,
         bus_defect,
     })
+}
+
+/// It is measured only in a deployment with regions.
+fn round_trip(node: &Node, peer: NodeId) -> Option<Duration> {
+    let detector = node.cluster.as_ref()?.detector.get();
+    let round_trip_ms = detector.peers.get(&peer)?.round_trip_ms?;
+    Some(Duration::from_millis(round_trip_ms))
 }
 
 /// A bus link may have been opened by the peer, but the endpoint and pub/sub need connections in this direction too.

@@ -456,7 +456,7 @@ impl Failover {
     }
 
     /// Returns the latest contact with the primary by this node or by a voter that has fenced it.
-    fn last_seen_at(&self, shard: ShardId, primary: NodeId) -> u64 {
+    pub(super) fn last_seen_at(&self, shard: ShardId, primary: NodeId) -> u64 {
         let failover = self.decisions.failovers.get(&shard);
         let last_seen_at = failover.map_or(0, |failover| failover.last_seen_at);
         last_seen_at.max(self.detector.reported_at(primary))
@@ -517,7 +517,9 @@ impl Failover {
         }
         let is_complete = data.is_complete || test_disables(Rule::PrimariesHaveCompleteData);
         let has_data = match (is_complete, shard.ack_mode) {
-            (true, _) => is_recent(shard, node, data),
+            (true, _) => {
+                is_recent(shard, node, data) || self.was_recently_current(shard, node, data)
+            }
             (false, AckMode::Async) => {
                 self.standing_of(node, now).gap == Some(Gap::LostTail) && !shard.is_stale(node)
             }

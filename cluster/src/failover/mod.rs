@@ -10,6 +10,7 @@
 //!                       ├─ authority.rs     primary: whether it may serve, and until when
 //!                       ├─ decision.rs      Raft leader: fences a failed primary, then proposes a promotion
 //!                       ├─ region_delay.rs  Raft leader: prefers the primary's region, and waits before it leaves that
+//!                       ├─ recency.rs       voter: when each replica was last current, for two failovers in a row
 //!                       ├─ home.rs          primary: moves to the home region
 //!                       ├─ locations.rs     the members' regions and zones, and the home region
 //!                       ├─ leadership.rs    Raft leader: hands over to a voter that reaches more members
@@ -68,6 +69,7 @@ mod predecessor;
 mod process_exit;
 mod progress;
 mod readmission;
+mod recency;
 mod region_delay;
 mod replacement;
 mod restart;
@@ -97,6 +99,7 @@ use self::local::LocalView;
 use self::orphans::ReplicaMigrations;
 use self::planning::Planning;
 use self::progress::FailoverHistory;
+use self::recency::Recency;
 use self::shutdown::Shutdown;
 use self::slot_migration::SlotMigrations;
 use self::staleness::Staleness;
@@ -192,6 +195,7 @@ pub struct Failover {
     health: Health,
     monitor: Monitor,
     home: Home,
+    recency: Recency,
     /// The value of the last [`Effect::Allowance`].
     allowance_ms: u64,
     next_replacement_at: u64,
@@ -228,6 +232,7 @@ impl Failover {
             health: Health::default(),
             monitor: Monitor::default(),
             home: Home::default(),
+            recency: Recency::default(),
             allowance_ms: 0,
             next_replacement_at: 0,
             next_lease_limit_at: 0,
@@ -360,6 +365,7 @@ impl Failover {
         self.run_planner(now);
         self.check_leadership(now.ms);
         self.check_home(now.ms);
+        self.sample_recency(now.ms);
         self.raise_lease_limit(now.ms);
         self.poll_gossip(now);
         self.lease.repeat_acceptance(&mut self.local);

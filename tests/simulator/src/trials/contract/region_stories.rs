@@ -38,6 +38,10 @@ pub(super) const STORIES: &[Story] = &[
         applies: |layout, _| layout == Layout::RegionGroup,
         ..story("neighbour", crash_beside_a_neighbour)
     },
+    Story {
+        applies: |layout, _| layout == Layout::RegionGroup,
+        ..story("gradual-loss", lose_home_after_a_promotion)
+    },
 ];
 
 const fn story(name: &'static str, run: fn(&mut Stage, &mut Rng) -> Done) -> Story {
@@ -215,7 +219,18 @@ fn lose_home_twice(stage: &mut Stage, rng: &mut Rng) -> Done {
 fn lose_home_after_a_split(stage: &mut Stage, rng: &mut Rng) -> Done {
     let split = stage.validity * choose(rng, &[10, 50, 80, 95, 110, 150]) / 100;
     stage.wan().cut(Region::PAIRS[0], Direction::Both);
-    sleep(split);
+    let before_switchover = up_to(split, rng);
+    sleep(before_switchover);
+    // A new primary starts its own record of the lag, which must not extend the bound.
+    if stage.layout == Layout::RegionGroup && rng.below(2) == 0 {
+        let mut replicas = stage.replicas()?;
+        replicas.retain(|&it| stage.wan().region(it) == Region::Home);
+        send(
+            stage.host(choose(rng, &replicas)),
+            "CLUSTER FAILOVER".to_owned(),
+        );
+    }
+    sleep(split - before_switchover);
     stage.wan().cut_off_home(Direction::Both);
     let served = stage.await_service_in(Region::Away, stage.region_delay + TAKEOVER);
     if stage.setting.mode == Mode::Async && split <= stage.validity / 10 {
@@ -247,6 +262,23 @@ fn crash_beside_a_neighbour(stage: &mut Stage, rng: &mut Rng) -> Done {
     crash(stage, primary, rng);
     // Only a silent primary must first be suspected, and replaced as the Raft leader.
     stage.await_service_in(Region::Home, TAKEOVER)?;
+    expect_bounded_loss(stage)
+}
+
+/// The other region's replicas need many round trips to link to the new primary, and must stay promotable meanwhile.
+fn lose_home_after_a_promotion(stage: &mut Stage, rng: &mut Rng) -> Done {
+    if rng.below(2) == 0 {
+        stage.host(stage.primary()?).kill();
+    } else {
+        let mut replicas = stage.replicas()?;
+        replicas.retain(|&it| stage.wan().region(it) == Region::Home);
+        stage.insist(choose(rng, &replicas), "CLUSTER FAILOVER")?;
+    }
+    sleep(up_to(Duration::from_secs(3), rng));
+    stage.wan().cut_off_home(Direction::Both);
+    stage.await_service_in(Region::Away, stage.region_delay + TAKEOVER)?;
+    stage.wan().heal();
+    sleep(HICCUP);
     expect_bounded_loss(stage)
 }
 

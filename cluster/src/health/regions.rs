@@ -239,7 +239,7 @@ fn misplaced_voters(facts: &Facts) -> Option<Finding> {
         let remedy = "Wait a few seconds for the votes to move.";
         return Some(Finding::new(Health::Degraded, text, remedy));
     }
-    // A third region that is down has findings of its own.
+    // Other findings report a third region that is down.
     let remedy = "Run a node in a third region. With --witness it holds no data.";
     (names.len() < VOTERS_MIN).then(|| Finding::new(Health::Healthy, text, remedy))
 }

@@ -21,6 +21,8 @@ const ANNOUNCE_TICKS: u32 = 40;
 /// Interval between attempts to move Raft leadership off a node that should lose its vote (5 s). No entry is
 /// appended during an attempt.
 const TRANSFER_TICKS: u32 = 200;
+/// How long leadership stays after the last sign of a partial cut (1 s). A node that restarts briefly looks like one too.
+const PIN_TICKS: u32 = 40;
 
 /// Membership changes that the Raft leader has yet to propose. Their senders retry, so a new leader starts with none.
 #[derive(Debug, Default)]
@@ -41,7 +43,7 @@ impl MembershipQueue {
     }
 
     pub(super) fn postpone_transfer(&mut self) {
-        self.transfer_delay = TRANSFER_TICKS;
+        self.transfer_delay = self.transfer_delay.max(PIN_TICKS);
     }
 
     pub(super) fn has_admissions(&self) -> bool {
@@ -203,7 +205,7 @@ impl MembershipQueue {
         };
         let successor = placement.better_leaders().into_iter().find(is_caught_up);
         if let Some(successor) = successor.filter(|_| self.transfer_delay == 0) {
-            self.postpone_transfer();
+            self.transfer_delay = TRANSFER_TICKS;
             local.raft_mut().transfer_leader(successor);
         } else if let Some((id, change)) = placement.next_change() {
             local.raft_mut().propose_membership(id, &change);

@@ -89,13 +89,13 @@ simulations! {
 
     // `.ci/explore` and `.ci/nightly` run all stories, with every kind of persistence.
     fn a_group_across_regions_moves_its_primary_only_when_it_should() {
-        let stories = ["blip", "split", "loss", "late-loss", "force", "neighbour", "evacuation", "storm"];
-        pass(&format!("contract --regions --seed 1 --only {}", stories.map(|it| format!("{it}/group/aof")).join(",")));
+        let stories = ["blip", "split", "loss", "late-loss", "gradual-loss", "force", "neighbour", "evacuation", "storm"];
+        pass(&format!("contract --regions --only {}", stories.map(|it| format!("{it}/group/aof")).join(",")));
     }
 
     fn a_cluster_across_regions_keeps_the_promises_of_each_mode() {
         let stories = ["split", "loss", "stranded", "planned", "crash"];
-        pass(&format!("contract --regions --seed 2 --only {}", stories.map(|it| format!("{it}/cluster/aof")).join(",")));
+        pass(&format!("contract --regions --only {}", stories.map(|it| format!("{it}/cluster/aof")).join(",")));
     }
 
     // `.ci/nightly` runs all points of two sites.

@@ -80,3 +80,17 @@ fn a_backup_of_format_2_restores_its_whole_database() {
         .into_iter()
         .for_each(|db| check_filled(&cluster, db, db));
 }
+
+#[test]
+fn a_restore_that_could_not_change_a_kind_deletes_nothing() {
+    let restore = format!("restore {}/data/golden/backup-2", almandine_tests::DIR);
+    let mut cluster = Site::cluster(with_databases(), 2, 1, 0);
+    operate(&cluster, "database sharded 3 --wait");
+    fill(&cluster, &[2]);
+    cluster.kill(3);
+    for flags in ["--flush --dry-run", "--flush --yes"] {
+        let line = format!("{restore} {flags}");
+        assert_refused(cluster.port(0), &line, "would not learn the kind");
+    }
+    check_filled(&cluster, 2, 2);
+}

@@ -3,7 +3,7 @@
 use almandine_tests::process::{Directory, Server};
 
 use super::{KEYS, check_filled, direct, endpoint, fill, operate, row, start, with_databases};
-use crate::fixture::path;
+use crate::fixture::{assert_refused, path};
 use crate::standby::fixture::{Site, foreign_plan, plan};
 
 #[test]
@@ -18,6 +18,10 @@ fn a_standby_takes_over_the_kinds_and_lost_writes_return_to_their_databases() {
     endpoint(&new, 2).check("RENAME key0 renamed", "OK");
     new.await_that("the copy", || row(&new, 2)["keys"] == KEYS);
     new.kill_all();
+    old.await_that("the loss of the standby", || {
+        old.having("site_peer_error", "").is_empty()
+    });
+    assert_refused(old.port(0), "database whole 1", "standby does not answer");
     fill(&old, &[1, 3]);
     old.kill_all();
     new.restart_all();

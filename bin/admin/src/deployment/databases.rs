@@ -1,8 +1,10 @@
 //! The databases of a cluster, as INFO shows them.
 
 use almandine_cluster::topology::Homes;
+use anyhow::{Result, bail};
 use serde::Serialize;
 
+use super::site::Site;
 use super::{Deployment, Node};
 use crate::client::{Address, Fields};
 use crate::output;
@@ -80,6 +82,23 @@ impl Deployment {
 
     pub(crate) fn keys_in(&self, db: usize) -> u64 {
         self.primaries().filter_map(|node| node.keys_in(db)).sum()
+    }
+
+    /// A database stays closed until every node with keys has learned its new kind, at both sites. So does the undoing.
+    pub(crate) fn check_kind_can_change(&self, db: usize) -> Result<()> {
+        let is_missing = |node: &&Node| node.is_in_shard() && node.info.is_err();
+        if let Some(node) = self.nodes.iter().find(is_missing) {
+            bail!(
+                "{node} is unreachable, and would not learn the kind of database {db}; start or remove it"
+            );
+        }
+        let active = self.site().filter(|it| !it.is_standby());
+        if let Some(error) = active.and_then(Site::peer_error) {
+            bail!(
+                "the standby does not answer ({error}), and would not learn the kind of database {db}; start it, or run `almandine standby detach`"
+            );
+        }
+        Ok(())
     }
 
     /// Returns the primary of a whole database.

@@ -60,7 +60,12 @@ impl KindFlags {
                 && homes.get(to).is_none()
                 && (is_flushed || target.keys_in(to) == 0)
         });
-        Ok(Plan(chosen.map(|(_, to, bytes)| (to, bytes)).collect()))
+        let plan = Plan(chosen.map(|(_, to, bytes)| (to, bytes)).collect());
+        // A restore with --flush deletes the keys before it changes a kind.
+        for &db in plan.0.keys() {
+            target.check_kind_can_change(db)?;
+        }
+        Ok(plan)
     }
 }
 
@@ -129,12 +134,7 @@ pub(crate) fn change_kind(
     let proposer = primary
         .or(deployment.primaries().find(|it| it.info.is_ok()))
         .context("no primary is reachable")?;
-    let is_missing = |node: &&Node| node.is_in_shard() && node.info.is_err();
-    if let Some(node) = deployment.nodes.iter().find(is_missing) {
-        bail!(
-            "{node} is unreachable, and would not learn the kind of database {db}; start or remove it"
-        );
-    }
+    deployment.check_kind_can_change(db)?;
     let request = |primary: Option<&Node>| {
         let (number, mut connection) = (db.to_string(), connector.connect(&proposer.address)?);
         match primary {

@@ -165,6 +165,7 @@ fn change(flags: &ChangeFlags, kind: Kind<'_>) -> Result<()> {
                 output::count(keys, "key")
             );
         }
+        deployment.check_kind_can_change(db)?;
         let primary = match kind {
             Kind::Whole(Some(name)) => Some(shard_of(deployment, name)?),
             Kind::Whole(None) => Some(deployment.roomiest(&[]).context("no shard can take it")?),

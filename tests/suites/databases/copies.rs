@@ -94,3 +94,38 @@ fn a_restore_that_could_not_change_a_kind_deletes_nothing() {
     }
     check_filled(&cluster, 2, 2);
 }
+
+fn import_line(source: &Site, dir: &Directory, flags: &str) -> String {
+    let (address, checkpoint) = (source.address(0), path(dir, "import"));
+    format!("import --from {address} --checkpoint {checkpoint} {flags}")
+}
+
+fn load_library(site: &Site, result: usize) {
+    let code = format!(
+        "#!lua name=shop\\nredis.register_function('price', function() return {result} end)"
+    );
+    endpoint(site, 0).check(&format!("FUNCTION LOAD \"{code}\""), "shop");
+}
+
+#[test]
+fn an_import_of_one_database_leaves_the_libraries_and_indexes_of_others() {
+    let (source, dir) = (Site::group(plan().endpoints(), 1), Directory::new());
+    let cluster = start(with_databases(), 0);
+    fill(&source, &[0, 3]);
+    load_library(&source, 1);
+    load_library(&cluster, 2);
+    endpoint(&source, 0).after(&[
+        "FT.CREATE products SCHEMA name TEXT",
+        "FT.CREATE users SCHEMA name TEXT",
+    ]);
+    endpoint(&cluster, 0).check("FT.CREATE products SCHEMA colour TAG", "OK");
+    for flags in ["--db 3", "--db 3 --replace", "--db 0 --into-db 2 --replace"] {
+        operate(&cluster, &import_line(&source, &dir, flags));
+    }
+    check_filled(&cluster, 3, 3);
+    check_filled(&cluster, 2, 0);
+    let mut shop = endpoint(&cluster, 0);
+    shop.check("FCALL price 0", "2");
+    shop.check("FT._LIST", "[products]");
+    shop.check_contains("FT.INFO products", "colour");
+}

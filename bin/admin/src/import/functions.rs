@@ -16,6 +16,15 @@ const LIST: [&[u8]; 3] = [b"FUNCTION", b"LIST", b"WITHCODE"];
 /// The code of each library, by name.
 pub(super) type Libraries = BTreeMap<String, Bytes>;
 
+/// What to do with a library that the target has with other code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Conflict {
+    Fail,
+    Replace,
+    /// Libraries belong to all databases, so an import of only some must not change another application's.
+    Keep,
+}
+
 fn parse(reply: Value) -> Result<Libraries> {
     let library = |entry: &Value| {
         Some((
@@ -53,7 +62,7 @@ pub(super) fn read(shards: &[Shard]) -> Result<Libraries> {
 }
 
 /// Prints the result for each library, and returns the number of failures.
-pub(super) fn copy(libraries: &Libraries, loader: &mut Loader, replaces: bool) -> Result<u64> {
+pub(super) fn copy(libraries: &Libraries, loader: &mut Loader, conflict: Conflict) -> Result<u64> {
     if libraries.is_empty() {
         return Ok(0);
     }
@@ -68,7 +77,14 @@ pub(super) fn copy(libraries: &Libraries, loader: &mut Loader, replaces: bool) -
             .iter()
             .filter_map(|node| node.get(name))
             .any(|found| found != code);
-        let reason = match (replaces || !conflicts).then(|| loader.load_library(code)) {
+        if conflicts && conflict == Conflict::Keep {
+            output::line(format!(
+                "warning: kept the target's function library {name}, which has different code and may belong to another database"
+            ));
+            continue;
+        }
+        let is_loaded = conflict == Conflict::Replace || !conflicts;
+        let reason = match is_loaded.then(|| loader.load_library(code)) {
             None => "the target has different code".to_owned(),
             Some(Err(error)) if ErrorReply::of(&error).is_some() => format!("{error:#}"),
             Some(loaded) => {

@@ -234,9 +234,29 @@ fn index_names(source: &mut Connection) -> Vec<Vec<u8>> {
     })
 }
 
+/// An index covers database 0. With any other database it would index, or replace the index of, another application.
+fn indexes_to_copy(source: &mut Connection, shards: &[Shard], flags: &Flags) -> Vec<Vec<u8>> {
+    if !flags.copied_databases(shards).contains(&0) {
+        return Vec::new();
+    }
+    let names = index_names(source);
+    match flags.into_db {
+        Some(db @ 1..) if !names.is_empty() => {
+            output::line(format!(
+                "warning: search indexes are not copied, because they cannot cover database {db}"
+            ));
+            Vec::new()
+        }
+        _ => names,
+    }
+}
+
 /// Prints the result for each index and dictionary, and returns the number of failures.
-pub(super) fn copy(shard: &Shard, loader: &mut Loader, flags: &Flags) -> Result<u64> {
-    let mut source = shard.connect()?;
+pub(super) fn copy(shards: &[Shard], loader: &mut Loader, flags: &Flags) -> Result<u64> {
+    let mut source = shards
+        .first()
+        .context("the source has no shard")?
+        .connect()?;
     let mut failed = 0;
     let mut report = |kind: &str, name: &[u8], outcome: Result<Outcome>| {
         let name = output::word(name);
@@ -247,7 +267,7 @@ pub(super) fn copy(shard: &Shard, loader: &mut Loader, flags: &Flags) -> Result<
             Err(error) => format!("failed: {kind} {name}: {error:#}"),
         });
     };
-    let indexes = index_names(&mut source);
+    let indexes = indexes_to_copy(&mut source, shards, flags);
     for name in &indexes {
         report(
             "search index",

@@ -32,7 +32,7 @@ use anyhow::{Context, Result, ensure};
 
 use self::checkpoint::Checkpoint;
 use self::content::{Kind, Table};
-use self::functions::Libraries;
+use self::functions::{Conflict, Libraries};
 use self::geo::Geo;
 use self::reader::{Bytes, groups};
 use self::scan::{Cursor, Scan};
@@ -45,7 +45,7 @@ use crate::output::{self, Unit, count, line};
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
-    /// Overwrite keys and function libraries that the target already has
+    /// Overwrite keys that the target already has, and unless databases are named, function libraries
     #[arg(long)]
     replace: bool,
     /// Write the source's only database, or the one in --db, to this database
@@ -108,6 +108,34 @@ impl Flags {
             }
         }
         Ok(shards)
+    }
+
+    /// Returns the source's databases that the import covers, whether or not they have keys.
+    fn copied_databases(&self, shards: &[Shard]) -> BTreeSet<u32> {
+        let chosen = self.source.chosen();
+        if !chosen.is_empty() {
+            return BTreeSet::from_iter(chosen);
+        }
+        let mut databases =
+            BTreeSet::from_iter(shards.iter().flat_map(|it| it.databases.keys().copied()));
+        if self.into_db.is_none() || databases.is_empty() {
+            databases.insert(0);
+        }
+        databases
+    }
+
+    fn names_databases(&self) -> bool {
+        self.into_db.is_some() || !self.source.chosen().is_empty()
+    }
+
+    fn library_conflict(&self) -> Conflict {
+        if self.names_databases() {
+            Conflict::Keep
+        } else if self.replace {
+            Conflict::Replace
+        } else {
+            Conflict::Fail
+        }
     }
 
     fn plan_kinds(&self, shards: &[Shard], loader: &Loader) -> Result<Plan> {
@@ -200,10 +228,8 @@ fn transfer(
     loader: &mut Loader,
     checkpoint: &mut Checkpoint,
 ) -> Result<u64> {
-    let failed_libraries = functions::copy(libraries, loader, flags.replace)?;
-    let failed_indexes = shards
-        .first()
-        .map_or(Ok(0), |shard| indexes::copy(shard, loader, flags))?;
+    let failed_libraries = functions::copy(libraries, loader, flags.library_conflict())?;
+    let failed_indexes = indexes::copy(shards, loader, flags)?;
     let copied = copy::run(shards, loader, checkpoint, flags.replace, &flags.geo)?;
     loader.finish()?;
     line(format!(

@@ -57,6 +57,15 @@ pub(super) struct SourceFlags {
 }
 
 impl SourceFlags {
+    /// Returns the databases to copy, or none if all are copied.
+    pub(super) fn chosen(&self) -> Vec<u32> {
+        if !self.db.is_empty() {
+            return self.db.clone();
+        }
+        // Many URLs end in /0 without meaning to exclude anything.
+        Vec::from_iter(self.from.options.db.filter(|db| *db != 0))
+    }
+
     /// Finds the source's primaries and their databases.
     pub(super) fn discover(&self, connect_timeout: u64, spare_dir: &Path) -> Result<Vec<Shard>> {
         let access = Target {
@@ -72,14 +81,8 @@ impl SourceFlags {
             is_other_server: true,
             ..Target::default()
         };
-        let (connector, db) = access.connector_and_database()?;
-        // Many URLs end in /0 without meaning to exclude anything.
-        let db = db.filter(|db| *db != 0);
-        let chosen = if self.db.is_empty() {
-            db.as_slice()
-        } else {
-            &self.db
-        };
+        let (connector, _) = access.connector_and_database()?;
+        let chosen = &self.chosen()[..];
         let mut seed = connector.connect(&connector.seed)?;
         let info = match seed.fields(&["INFO"]) {
             Err(error)

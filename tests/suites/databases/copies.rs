@@ -129,3 +129,19 @@ fn an_import_of_one_database_leaves_the_libraries_and_indexes_of_others() {
     shop.check("FT._LIST", "[products]");
     shop.check_contains("FT.INFO products", "colour");
 }
+
+#[test]
+fn an_import_makes_an_empty_database_whole_and_refuses_one_that_fills_its_shard() {
+    let (source, dir) = (Site::group(plan().endpoints(), 1), Directory::new());
+    let cluster = start(with_databases(), 0);
+    operate(&cluster, &import_line(&source, &dir, "--db 0 --into-db 2"));
+    assert_eq!(kinds(&cluster), ["sharded", "sharded", "whole", "whole"]);
+
+    endpoint(&source, 0).after(&["DEBUG POPULATE 4000 key 10000"]);
+    (0..2).for_each(|node| cluster.order(node, "CONFIG SET maxmemory 35mb"));
+    for flags in ["--dry-run", ""] {
+        let line = import_line(&source, &dir, flags);
+        assert_refused(cluster.port(0), line.trim_end(), "pass --sharded 0");
+    }
+    assert_eq!(row(&cluster, 0)["kind"], "sharded");
+}

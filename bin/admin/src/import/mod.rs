@@ -146,18 +146,26 @@ impl Flags {
             SourceKinds::Cluster(homes_in(&it.info))
         });
         let keys = key_count(shards).max(1);
-        let bytes: u64 = shards
-            .iter()
-            .filter_map(|it| it.info.number("used_memory"))
-            .sum();
-        let copies = shards
-            .iter()
-            .flat_map(|it| &it.databases)
-            .map(|(&db, &count)| {
-                let into = self.into_db.unwrap_or(db);
-                (db as usize, into as usize, bytes / keys * count)
-            });
-        self.kinds.plan(&source, copies, loader.deployment(), false)
+        let bytes: u64 = shards.iter().map(Shard::data_bytes).sum();
+        // An empty database keeps its kind too. A drained queue, for example, needs a whole one.
+        let mut counts = BTreeMap::new();
+        if self.names_databases() {
+            counts.extend(self.copied_databases(shards).into_iter().map(|db| (db, 0)));
+        } else if let SourceKinds::Cluster(homes) = &source {
+            counts.extend(homes.iter().map(|(db, _)| (db as u32, 0)));
+        }
+        for (&db, &count) in shards.iter().flat_map(|it| &it.databases) {
+            *counts.entry(db).or_default() += count;
+        }
+        let copies = counts.into_iter().map(|(db, count)| {
+            let into = self.into_db.unwrap_or(db);
+            (db as usize, into as usize, bytes / keys * count)
+        });
+        let plan = self
+            .kinds
+            .plan(&source, copies, loader.deployment(), false)?;
+        plan.check_room(loader.deployment())?;
+        Ok(plan)
     }
 }
 

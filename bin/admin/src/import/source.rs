@@ -251,6 +251,12 @@ impl Shard {
         )
     }
 
+    /// Estimates the memory that its keys take.
+    pub(super) fn data_bytes(&self) -> u64 {
+        let dataset = self.info.number("used_memory_dataset");
+        dataset.or(self.info.number("used_memory")).unwrap_or(0)
+    }
+
     pub(super) fn connect(&self) -> Result<Connection> {
         let mut connection = self.connector.connect(&self.address)?;
         connection.set_timeout(REPLY_TIMEOUT)?;

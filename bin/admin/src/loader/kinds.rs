@@ -35,7 +35,7 @@ pub(crate) enum SourceKinds {
 pub(crate) struct Plan(BTreeMap<usize, u64>);
 
 impl KindFlags {
-    /// `copies` has the number in the source, that in the target and the size of each database with keys. A cluster with
+    /// `copies` has the number in the source, that in the target and the size of each database to copy. A cluster with
     /// one database shards the copy of a single server, as it always has.
     pub(crate) fn plan(
         &self,
@@ -97,6 +97,23 @@ impl Plan {
             .zip(planned)
             .map(|(db, place)| (db.0, place.0))
             .collect())
+    }
+
+    /// Fails if a database would fill its shard, whose other applications would then get OOM or lose their keys.
+    pub(crate) fn check_room(&self, target: &Deployment) -> Result<()> {
+        let mut received = BTreeMap::new();
+        for (db, primary) in self.placements(target)? {
+            let bytes = received.entry(&primary.id).or_insert(0);
+            *bytes += self.0[&db];
+            ensure!(
+                *bytes <= primary.room_for_import(),
+                "database {db} would become whole with about {}, which does not fit the {} of {primary}; \
+                 raise that, or pass --sharded {db}",
+                output::bytes(self.0[&db]),
+                primary.capacity_name()
+            );
+        }
+        Ok(())
     }
 
     /// Returns the target's whole databases after the plan. A new one has some slot of its future shard.

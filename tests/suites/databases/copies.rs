@@ -145,3 +145,21 @@ fn an_import_makes_an_empty_database_whole_and_refuses_one_that_fills_its_shard(
     }
     assert_eq!(row(&cluster, 0)["kind"], "sharded");
 }
+
+#[test]
+fn restored_slots_are_those_of_the_target_where_a_database_has_another_home() {
+    let (source, dir) = (start(with_databases(), 0), Directory::new());
+    fill(&source, &[3]);
+    operate(&source, &format!("backup {}", path(&dir, "backup")));
+    let target = Site::cluster(with_databases(), 2, 0, 0);
+    operate(
+        &target,
+        &format!("database whole 3 --wait --on {}", target.id(0)),
+    );
+    let restore = |slots| format!("restore {} --replace --slots {slots}", path(&dir, "backup"));
+    endpoint(&target, 3).check("SET key0 new", "OK");
+    operate(&target, &restore("8192-16383"));
+    endpoint(&target, 3).check("MGET key0 key1", "[new, nil]");
+    operate(&target, &restore("0-8191"));
+    check_filled(&target, 3, 3);
+}

@@ -66,6 +66,10 @@ impl ShardFile {
 }
 
 impl Manifest {
+    pub(crate) fn has_whole_databases(&self) -> bool {
+        self.format_version == VERSION_WITH_WHOLE_DATABASES
+    }
+
     pub(super) fn new(
         started_at: u64,
         files: Vec<ShardFile>,

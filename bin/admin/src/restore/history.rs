@@ -68,6 +68,7 @@ pub(super) fn snapshots(playback: &Playback) -> Result<Source> {
         manifest: Some(Manifest::read(&playback.dir)?),
         dir: Some(playback.dir.clone()),
         homes: Some(playback.homes.clone()),
+        selection: None,
     })
 }
 

@@ -201,9 +201,6 @@ fn prepare(
     let mut source = playback
         .as_ref()
         .map_or_else(|| Source::open(&flags.paths), history::snapshots)?;
-    if let Some(slots) = &flags.slots {
-        source.restrict_to(slots);
-    }
     ensure!(
         !flags.settings || source.settings().is_some(),
         "the backup has no settings"
@@ -218,7 +215,16 @@ fn prepare(
         );
         Ok(loader)
     };
-    let limits = connect()?.limits();
+    let (limits, homes) = connect().map(|it| {
+        let target = it.deployment();
+        (
+            it.limits(),
+            (target.mode == Mode::Cluster).then(|| target.homes()),
+        )
+    })?;
+    if let Some(slots) = &flags.slots {
+        source.restrict_to(slots, homes);
+    }
     let mut inventory = Inventory::take(&source, limits)?;
     let history = playback
         .map(|it| History::read(it, &mut inventory, lookup))

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::Homes;
-use almandine_storage::formats::rdb::Item;
+use almandine_storage::formats::rdb::{Entry, Item};
 use anyhow::{Context, Result, ensure};
 
 use crate::backup::Settings;
@@ -20,6 +20,20 @@ pub(super) struct Source {
     pub(super) dir: Option<Location>,
     /// For a recording, the whole databases at the chosen time. They replace those of the files.
     pub(super) homes: Option<Homes>,
+    pub(super) selection: Option<Selection>,
+}
+
+/// The keys that a cluster with these whole databases keeps in these slots.
+pub(super) struct Selection {
+    slots: SlotSet,
+    homes: Homes,
+}
+
+impl Selection {
+    fn contains(&self, entry: &Entry<'_>) -> bool {
+        let slot = self.homes.slot(entry.db as usize, entry.key);
+        self.slots.contains(slot)
+    }
 }
 
 pub(super) struct SourceFile {
@@ -93,6 +107,7 @@ impl Source {
                 manifest: Some(manifest),
                 dir: Some(backup.dir.clone()),
                 homes: None,
+                selection: None,
             });
         }
         Ok(Source {
@@ -103,6 +118,7 @@ impl Source {
             manifest: None,
             dir: None,
             homes: None,
+            selection: None,
         })
     }
 
@@ -110,7 +126,15 @@ impl Source {
         self.manifest.as_ref()?.settings.as_ref()
     }
 
-    pub(super) fn restrict_to(&mut self, slots: &SlotSet) {
+    /// `cluster` has the whole databases of the target, if it is a cluster. The slots are then the target's, where a
+    /// database can have another home, or another kind, than in the backup.
+    pub(super) fn restrict_to(&mut self, slots: &SlotSet, cluster: Option<Homes>) {
+        let may_have_homes = (self.manifest.as_ref()).is_none_or(Manifest::has_whole_databases);
+        if let Some(homes) = cluster.filter(|it| may_have_homes || !it.is_empty()) {
+            let slots = slots.clone();
+            self.selection = Some(Selection { slots, homes });
+            return;
+        }
         for file in &mut self.files {
             file.slots = file.slots.iter().filter(|&it| slots.contains(it)).collect();
         }
@@ -143,7 +167,8 @@ impl Source {
                 if let Item::Entry(entry) = &item {
                     let slot = |homes: &Homes| homes.slot(entry.db as usize, entry.key);
                     keys += u64::from(counted.contains(slot(homes)));
-                    if !slots.contains(slot(self.homes.as_ref().unwrap_or(homes))) {
+                    let is_selected = self.selection.as_ref().is_none_or(|it| it.contains(entry));
+                    if !is_selected || !slots.contains(slot(self.homes.as_ref().unwrap_or(homes))) {
                         return Ok(());
                     }
                 }

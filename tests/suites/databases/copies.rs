@@ -1,8 +1,9 @@
 //! Backups, recordings and imports with several databases.
 
 use almandine_tests::process::Directory;
+use almandine_tests::resp::info_field;
 
-use super::{check_filled, endpoint, fill, operate, row, start, with_databases};
+use super::{check_filled, direct, endpoint, fill, operate, row, start, with_databases};
 use crate::backups::point_in_time::Recorder;
 use crate::fixture::{assert_refused, path};
 use crate::standby::fixture::{Site, plan};
@@ -137,7 +138,7 @@ fn an_import_makes_an_empty_database_whole_and_refuses_one_that_fills_its_shard(
     operate(&cluster, &import_line(&source, &dir, "--db 0 --into-db 2"));
     assert_eq!(kinds(&cluster), ["sharded", "sharded", "whole", "whole"]);
 
-    endpoint(&source, 0).after(&["DEBUG POPULATE 4000 key 10000"]);
+    direct(&source, 0, 0).after(&["DEBUG POPULATE 4000 key 10000"]);
     (0..2).for_each(|node| cluster.order(node, "CONFIG SET maxmemory 35mb"));
     for flags in ["--dry-run", ""] {
         let line = import_line(&source, &dir, flags);
@@ -162,4 +163,29 @@ fn restored_slots_are_those_of_the_target_where_a_database_has_another_home() {
     endpoint(&target, 3).check("MGET key0 key1", "[new, nil]");
     operate(&target, &restore("0-8191"));
     check_filled(&target, 3, 3);
+}
+
+#[test]
+fn a_restore_succeeds_beside_a_cache_that_evicts_only_keys_with_a_ttl() {
+    let (source, dir) = (Site::group(plan().endpoints(), 1), Directory::new());
+    direct(&source, 0, 3).after(&["DEBUG POPULATE 500 key 10000"]);
+    operate(&source, &format!("backup {}", path(&dir, "backup")));
+    let target = Site::group(plan().endpoints(), 1);
+    let mut cache = endpoint(&target, 0);
+    for page in 0..200 {
+        cache.call(&format!("SETRANGE page{page} 100000 x"));
+        cache.check(&format!("EXPIRE page{page} 3600"), "1");
+    }
+    let memory = cache.call("INFO memory");
+    let used = info_field(&memory, "used_memory").unwrap();
+    target.order(
+        0,
+        &format!("CONFIG SET maxmemory-policy volatile-lru maxmemory {used}"),
+    );
+    operate(
+        &target,
+        &format!("restore {} --replace", path(&dir, "backup")),
+    );
+    assert_ne!(target.field(0, "evicted_keys"), "0");
+    endpoint(&target, 3).check("DBSIZE", "500");
 }

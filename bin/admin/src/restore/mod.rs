@@ -26,7 +26,7 @@ use self::source::Source;
 use crate::backup::recording::{Playback, Until};
 use crate::backup::{Origin, Series, Settings};
 use crate::client::{Connector, Fields, Target};
-use crate::deployment::{Deployment, Mode, POLL_INTERVAL};
+use crate::deployment::{Deployment, Mode, Node, POLL_INTERVAL};
 use crate::interrupt;
 use crate::loader::{Job, KindFlags, Loader, Plan, Replayer, SourceKinds};
 use crate::output;
@@ -148,7 +148,7 @@ pub(crate) fn run(flags: &Flags, lookup: CommandLookup) -> Result<()> {
     };
     interrupt::explain(format!("The target is partly restored; {remedy}."));
     write(flags, &connector, &contents, &mut loader)
-        .and_then(|()| check_result(&connector, &before, &contents.inventory))
+        .and_then(|()| check_result(&connector, &before, &contents))
         .with_context(|| format!("the restore is incomplete ({remedy})"))?;
     output::line(format!("Restored {summary}."));
     // Last, so that applications cannot log in while keys are missing.
@@ -407,11 +407,18 @@ fn await_freed(loader: &mut Loader) -> Result<()> {
 }
 
 /// Fails if the target has dropped keys that it acknowledged.
-fn check_result(connector: &Connector, before: &Deployment, inventory: &Inventory) -> Result<()> {
+fn check_result(connector: &Connector, before: &Deployment, contents: &Contents) -> Result<()> {
+    let inventory = &contents.inventory;
+    let has_ttls = contents.history.is_some() || inventory.permanent < inventory.live;
+    // A cache beside the restored keys evicts all the time.
+    let may_evict_them = |node: &&Node| {
+        let policy = node.get("maxmemory_policy").unwrap_or_default();
+        has_ttls || !policy.starts_with("volatile-")
+    };
     let mut found = 0;
     for _ in 0..COUNT_ATTEMPTS {
         let after = before.refresh(connector)?;
-        for node in &after.nodes {
+        for node in after.nodes.iter().filter(may_evict_them) {
             let earlier = before
                 .by_id(&node.id)
                 .and_then(|node| node.number("evicted_keys"));

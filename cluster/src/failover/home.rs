@@ -37,6 +37,8 @@ const SAME_FAILURE_MS: u64 = 5000;
 /// The failures are forgotten after this long without another.
 const FORGET_MS: u64 = 6 * 3_600_000;
 const DOUBLINGS_MAX: u32 = 6;
+/// A shorter suspicion by this node alone comes from lost packets. It must not postpone the return again and again.
+const HICCUP_MS: u64 = 2000;
 
 /// A primary asks a replica in the home region to take over. It has [named fields](crate::named_fields).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -153,7 +155,7 @@ impl Failover {
         if let Some(failover) = new_departure {
             self.home.counted_epoch = failover.epoch;
         }
-        if new_departure.is_some() || self.is_home_down(id) {
+        if new_departure.is_some() || self.is_home_down(id, now) {
             self.home.failures.record_outage(now);
         }
     }
@@ -163,9 +165,17 @@ impl Failover {
         replicas.filter(|&node| self.local.is_at_home(node))
     }
 
-    fn is_home_down(&self, id: ShardId) -> bool {
+    fn is_home_down(&self, id: ShardId, now: u64) -> bool {
         let mut replicas = self.replicas_at_home(id).peekable();
-        replicas.peek().is_some() && replicas.all(|node| self.detector.suspects_node(node))
+        replicas.peek().is_some() && replicas.all(|node| self.is_down(node, now))
+    }
+
+    fn is_down(&self, node: NodeId, now: u64) -> bool {
+        match self.detector.verdict(node) {
+            Verdict::Reachable => false,
+            Verdict::Suspected => now >= self.detector.verdict_at(node) + HICCUP_MS,
+            Verdict::Failed => true,
+        }
     }
 
     fn update_ready_replicas(&mut self, id: ShardId, now: u64) {
@@ -194,8 +204,7 @@ impl Failover {
     /// Returns the report of a replica if nothing in it speaks against a planned promotion.
     fn successor_data(&self, shard: &Shard, node: NodeId, now: u64) -> Option<DataState> {
         let data = self.reported_data(node)?;
-        let is_healthy = self.detector.verdict(node) == Verdict::Reachable
-            && self.status_of(node, now).impairment.is_none();
+        let is_healthy = !self.is_down(node, now) && self.status_of(node, now).impairment.is_none();
         let is_in_sync = data.is_linked && data.is_complete && is_recent(shard, node, data);
         (is_healthy && is_in_sync && data.is_fit()).then_some(data)
     }
@@ -227,7 +236,9 @@ impl Failover {
             let seconds = left_ms.div_ceil(1000);
             return HomeWait::Delay { seconds };
         }
-        let may_start = self.lease.is_valid(now) && !self.shutdown.is_requested();
+        let may_start = self.lease.is_valid(now)
+            && !self.shutdown.is_requested()
+            && !self.detector.suspects_node(successor);
         if may_start && now >= self.home.request_at {
             self.home.request_at = now + REQUEST_MS;
             let epoch = self.local.shard(id).map_or(0, |shard| shard.epoch);

@@ -360,7 +360,7 @@ impl InSyncTracker {
         }
         let differs = mode != shard.ack_mode || replicas != shard.in_sync;
         let is_due = differs || is_refused || state.must_await_all(mode);
-        if is_due && !state.awaits_proposal(now) {
+        if is_due && !state.awaits_proposal(now) && !detector.is_stranded(local) {
             let update = InSync {
                 shard: id,
                 expected_epoch: shard.epoch,

@@ -5,7 +5,7 @@ mod program;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-use program::{command, pass, simulations};
+use program::{command, pass, simulate, simulations};
 
 /// Returns whether a trial fails with this symptom, and stops the run as soon as one does.
 fn fails_with(line: &str, symptom: &str, output: &mut String) -> bool {
@@ -96,6 +96,18 @@ simulations! {
     fn a_cluster_across_regions_keeps_the_promises_of_each_mode() {
         let stories = ["split", "loss", "stranded", "planned", "crash"];
         pass(&format!("contract --regions --only {}", stories.map(|it| format!("{it}/cluster/aof")).join(",")));
+    }
+
+    // These seeds choose paths that lose packets.
+    fn lost_packets_neither_postpone_the_return_home_nor_strand_a_durable_shard() {
+        for line in [
+            "--seed 3549443752 --only loss/cluster/snapshots/async",
+            "--seed 3046536193 --only stranded/cluster/aof/durable",
+            "--seed 3572719089 --only calm/group/snapshots/durable",
+        ] {
+            let (has_passed, output) = simulate(&format!("contract --regions {line}"));
+            assert!(has_passed, "{output}");
+        }
     }
 
     // `.ci/nightly` runs all points of two sites.

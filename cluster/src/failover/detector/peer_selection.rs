@@ -138,6 +138,12 @@ impl Detector {
         log_view.voter_sets.is_majority(is_reachable)
     }
 
+    /// Whether this node has lost its quorum in a deployment with regions. A neighbour may still relay its proposals. A
+    /// durable primary must then leave the in-sync set alone, or it would remove the replicas that are about to replace it.
+    pub(in crate::failover) fn is_stranded(&self, local: &LocalView) -> bool {
+        local.has_regions() && local.can_lose_voter() && !self.reaches_quorum(local)
+    }
+
     pub(in crate::failover) fn spare_voters(&self, local: &LocalView) -> usize {
         let is_reachable = |node| node == local.id() || self.is_reachable(node);
         local

@@ -280,7 +280,11 @@ async fn silent_peers(cluster: &Cluster, view: &ClusterView) -> Vec<NodeId> {
                     .get(id)
                     .is_some_and(|peer| match peer.verdict {
                         Verdict::Failed => false,
-                        Verdict::Suspected => true,
+                        Verdict::Suspected => {
+                            // Between regions, a few lost packets cause a suspicion that ends in a moment.
+                            is_undecided |= peer.round_trip_ms.is_some();
+                            true
+                        }
                         Verdict::Reachable => {
                             is_undecided |= peer.pong_received_ms < since_ms;
                             peer.pong_received_ms < since_ms

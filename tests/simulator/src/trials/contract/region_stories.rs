@@ -127,7 +127,9 @@ fn cut_one_pair(stage: &mut Stage, rng: &mut Rng) -> Done {
         }
     }
     stage.wan().heal();
-    expect_one_primary(stage, since, HICCUP)
+    // When the cut flaps, the wait for one replica can run into that for the next.
+    let pause_max = if flaps { HICCUP * 3 / 2 } else { HICCUP };
+    expect_one_primary(stage, since, pause_max)
 }
 
 /// A client and a subscriber of one node's endpoint.

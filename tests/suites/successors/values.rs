@@ -201,6 +201,7 @@ const CHOSEN: &[&str] = &[
     "cluster-manual-failover-timeout=4000",
     "cluster-stall-timeout=0",
     "cluster-dead-member-timeout=0",
+    "cluster-home-region=other-region",
     "isr-timeout=30000",
     "endpoint-timeout=50000",
     "ack-timeout=24000",

@@ -202,7 +202,9 @@ fn lose_home_twice(stage: &mut Stage, rng: &mut Rng) -> Done {
         sleep(HICCUP);
         expect_bounded_loss(stage)?;
         let wait = stage.return_delay * (1 << doublings);
-        let returned_at = stage.await_service_in(Region::Home, wait + REJOINING)?;
+        // Lost packets can take a durable replica out of the in-sync set for a moment, which starts the wait again.
+        let waits = 1 + u32::from(stage.setting.mode == Mode::Durable);
+        let returned_at = stage.await_service_in(Region::Home, waits * wait + REJOINING)?;
         if returned_at - healed_at < wait {
             return Err(format!(
                 "the primary has returned after {:?}",

@@ -40,11 +40,7 @@ pub(crate) fn start(plan: Plan, regions: &[&str], args: &[&str]) -> Cluster {
 }
 
 fn start_group(args: &[&str]) -> Cluster {
-    start(
-        Plan::new().mode(ClusterMode::Group).proxies(),
-        &REGIONS,
-        args,
-    )
+    start(Plan::new().mode(ClusterMode::Group), &REGIONS, args)
 }
 
 fn region<'a>(status: &'a Json, name: &str) -> &'a Json {
@@ -155,26 +151,26 @@ fn changing_the_home_region_on_one_node_evacuates_it_although_a_member_is_down()
 }
 
 #[test]
-fn a_cut_between_the_data_regions_moves_raft_leadership_and_nothing_else() {
-    let nodes = start_group(&["--ack-mode", "durable"]);
+fn a_cut_between_two_regions_moves_no_primary_and_takes_no_vote() {
+    // Links to the seed can bypass the proxies, so it is the node that reaches both sides.
+    let plan = Plan::new().mode(ClusterMode::Group).proxies();
+    let nodes = start(plan, &["south", "west", "east"], &["--ack-mode", "durable"]);
     let primary = wait_for_writer(&nodes, "east");
-    for pair in [[0, 2], [0, 3], [1, 2], [1, 3]] {
-        for port in [Port::Bus, Port::Client] {
-            nodes.block_between(pair, port, LinkFault::Silent);
-        }
+    for port in [Port::Bus, Port::Client] {
+        nodes.block_between([1, 2], port, LinkFault::Silent);
     }
     // A durable write needs the commit that takes the other region out of the in-sync set.
     assert_eq!(wait_for_writer(&nodes, "east"), primary);
-    let status = wait_for_status(nodes.port(WITNESS), |status| {
+    let status = wait_for_status(nodes.port(0), |status| {
         let mut members = status["nodes"].as_array().into_iter().flatten();
-        members.any(|it| it["role"] == "witness" && it["vote"] == "leader")
+        // The lag is unknown once the replica has noticed that its link is down.
+        let lag_ms = region(status, "west")["lag_ms"].as_u64();
+        members.any(|it| it["region"] == "south" && it["vote"] == "leader")
+            && lag_ms.is_none_or(|ms| ms > 3000)
     });
     assert_eq!(status["health"], "degraded", "{status}");
-    assert_eq!(region(&status, "east")["loss_survived"], false, "{status}");
-    assert_eq!(region(&status, "west")["voters"], 2, "{status}");
-    wait_for_status(nodes.port(WITNESS), |status| {
-        region(status, "west")["lag_ms"].as_u64() > Some(3000)
-    });
+    assert_eq!(region(&status, "east")["primaries"], 1, "{status}");
+    assert_eq!(region(&status, "west")["voters"], 1, "{status}");
 }
 
 #[test]

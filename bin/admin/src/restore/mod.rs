@@ -14,6 +14,7 @@ use std::thread;
 use std::time::{Duration, SystemTime};
 
 use almandine_cluster::slot::{Slot, SlotSet};
+use almandine_cluster::topology::Homes;
 use almandine_protocol::Value;
 use almandine_storage::formats::rdb::Item;
 use anyhow::{Context, Result, bail, ensure};
@@ -248,8 +249,21 @@ fn prepare(
             not_empty(flags, "function libraries")
         );
     }
-    for primary in loader.deployment().primaries() {
-        let needed = inventory.bytes_in(&primary.slots, &homes);
+    check_capacity(loader.deployment(), &inventory, &homes)?;
+    Ok((
+        Contents {
+            source,
+            inventory,
+            history,
+            kinds,
+        },
+        loader,
+    ))
+}
+
+fn check_capacity(target: &Deployment, inventory: &Inventory, homes: &Homes) -> Result<()> {
+    for primary in target.primaries() {
+        let needed = inventory.bytes_in(&primary.slots, homes);
         if let Some(limit) = primary.capacity().filter(|limit| *limit < needed) {
             bail!(
                 "{} would receive {}, but its {} is {}",
@@ -260,15 +274,7 @@ fn prepare(
             );
         }
     }
-    Ok((
-        Contents {
-            source,
-            inventory,
-            history,
-            kinds,
-        },
-        loader,
-    ))
+    Ok(())
 }
 
 /// A file without a manifest may be one shard's, so it does not count as a single server's.

@@ -1,9 +1,9 @@
 //! A replication group as seen by clients that are unaware of it.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use almandine_tests::process::wait_until;
-use almandine_tests::resp::{Client, Value, info_field};
+use almandine_tests::resp::{Client, ClientError, Value, info_field};
 
 use crate::groups::fixture::{
     NOT_SERVING, READONLY, TIMEOUT, error, group, is_read_only, wait_for_reply, wait_until_healthy,
@@ -82,25 +82,37 @@ fn replica_serves_reads_or_redirects_on_request() {
     assert_eq!(call("GET a"), redirect);
 }
 
-/// Writes until an error or a disconnect. Returns whether the error was READONLY.
-fn write_until_refused(client: &mut Client) -> bool {
+/// Sends FAILOVER, and then writes until that fails. Returns the error, or `None` if this thread was held up for so long
+/// that no write may have been under way while the node still answered its clients.
+fn write_through_switchover(client: &mut Client) -> Option<Result<Value, ClientError>> {
+    const HALF_OF_THE_GRACE: Duration = Duration::from_millis(40);
+    let mut previous_write = Instant::now();
+    assert_eq!(client.line("FAILOVER").expect("a reply"), Value::ok());
     loop {
-        match client.line("INCR count") {
-            // The write may come before or after the node has learned of its demotion.
-            Ok(reply) if reply.is_error() => return is_read_only(&reply),
-            Ok(_) => {}
-            Err(_) => return false,
+        let sending = Instant::now();
+        let sent = client.send(&["INCR", "count"]);
+        let is_on_time = previous_write.elapsed() < HALF_OF_THE_GRACE;
+        match sent.and_then(|()| client.receive()) {
+            Ok(reply) if reply.is_error() => return Some(Ok(reply)),
+            Ok(_) => previous_write = sending,
+            Err(error) => return is_on_time.then_some(Err(error)),
         }
     }
 }
 
 #[test]
 fn demoted_primary_replies_readonly_and_disconnects() {
-    let (group, primary) = group(3, &[]);
-    let (mut writer, mut subscriber) = (group.client(primary), group.client(primary));
-    subscriber.line("SUBSCRIBE news").expect("a reply");
-    assert_eq!(group.call_ok(primary, "FAILOVER"), Value::ok());
-    assert!(write_until_refused(&mut writer), "{}", group.logs());
+    let (group, _) = group(3, &[]);
+    let (primary, mut writer, mut subscriber, refusal) = loop {
+        let primary = wait_until_healthy(&group);
+        let (mut writer, mut subscriber) = (group.client(primary), group.client(primary));
+        subscriber.line("SUBSCRIBE news").expect("a reply");
+        if let Some(refusal) = write_through_switchover(&mut writer) {
+            break (primary, writer, subscriber, refusal);
+        }
+    };
+    let is_refused = refusal.as_ref().is_ok_and(is_read_only);
+    assert!(is_refused, "{refusal:?}\n{}", group.logs());
     for client in [&mut writer, &mut subscriber] {
         let rest = client.until_closed().expect("the connection is closed");
         assert!(rest.is_empty(), "{rest:?}");

@@ -52,11 +52,13 @@ impl ClusterDriver {
         }
     }
 
-    pub(super) fn tick_demotion(&mut self, ticks: u32) {
+    /// Counts as one tick, however many were due. Clients could not be answered in those that the process has missed,
+    /// which may even precede the demotion.
+    pub(super) fn tick_demotion(&mut self) {
         let Some(demotion) = &mut self.demotion else {
             return;
         };
-        demotion.age += ticks;
+        demotion.age += 1;
         let (age, last_client) = (demotion.age, demotion.last_client);
         if age < GRACE_TICKS || !self.is_replaced() {
             return;

@@ -218,7 +218,7 @@ impl ClusterDriver {
             self.log_seed_wait();
             self.tick_export(due);
             self.tick_discovery(due);
-            self.tick_demotion(due);
+            self.tick_demotion();
             self.tick_notices();
             self.tick_digest();
             self.log_import_wait(due);

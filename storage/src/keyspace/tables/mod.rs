@@ -14,6 +14,7 @@
 mod group;
 mod layout;
 mod scan;
+mod sparse;
 mod sums;
 
 use std::ops::Range;

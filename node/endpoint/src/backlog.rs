@@ -10,6 +10,9 @@ use bytes::{Buf, Bytes, BytesMut};
 const BATCH_BYTES: usize = 256 << 10;
 /// An idle client keeps buffers for requests up to this size.
 const RETAINED_BYTES: usize = 1024;
+/// Bound the work of [`Backlog::peek_while`], which is repeated in each turn.
+const PEEK_REQUESTS: usize = 32;
+const PEEK_BYTES: usize = 2048;
 
 /// Requests are numbered from the first unanswered one.
 #[derive(Debug, Default)]
@@ -71,6 +74,27 @@ impl Backlog {
     pub(crate) fn args(&self, request: usize) -> Args<'_> {
         let (buffer, spans) = self.batch.slices(&self.parsed, self.answered + request);
         Args::new(buffer, spans)
+    }
+
+    /// Visits the unanswered requests, and then those at the start of the unparsed bytes, until `visit` returns false.
+    pub(crate) fn peek_while(&self, limits: &Limits, mut visit: impl FnMut(Args<'_>) -> bool) {
+        let visits_all =
+            (0..self.len().min(PEEK_REQUESTS)).all(|request| visit(self.args(request)));
+        if !visits_all || self.len() > PEEK_REQUESTS {
+            return;
+        }
+        let (bytes, mut batch) = (
+            &self.unparsed[..self.unparsed.len().min(PEEK_BYTES)],
+            Batch::default(),
+        );
+        // `refill` reports an error in its turn.
+        let _ = Parser::default().parse(bytes, limits, &mut batch);
+        for request in 0..batch.requests.len() {
+            let (buffer, spans) = batch.slices(bytes, request);
+            if !visit(Args::new(buffer, spans)) {
+                break;
+            }
+        }
     }
 
     /// Returns requests as the client sent them.

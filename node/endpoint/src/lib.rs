@@ -15,6 +15,7 @@ mod maintenance;
 mod merge;
 mod messages;
 mod output;
+mod pending;
 mod plan;
 mod relay;
 mod scatter;
@@ -27,6 +28,7 @@ use almandine_cluster::slot::Slot;
 use almandine_forwarding::wire::{Attach, AttachmentId, Batch};
 
 pub use self::output::{Piece, SHARED_BYTES_MIN};
+pub use self::pending::PendingChannels;
 pub use self::relay::Relay;
 pub use self::scripts::ScriptPool;
 pub use self::stall::Timeouts;

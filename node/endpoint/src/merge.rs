@@ -18,6 +18,18 @@ pub(crate) struct Merger {
     pub(crate) choice: usize,
     /// With [`Merge::Log`], the most entries.
     pub(crate) limit: usize,
+    /// With [`Merge::Info`], the one database to list, because not all shards are asked.
+    pub(crate) only_database: Option<usize>,
+}
+
+/// Whether a request is an INFO that does not name the keyspace section. Libraries send it to check a connection.
+pub(crate) fn is_plain_info(args: Args<'_>) -> bool {
+    let names_keyspace = |at| {
+        ["keyspace", "all", "everything"]
+            .iter()
+            .any(|it| args.is(at, it))
+    };
+    args.is(0, "info") && !(1..args.len()).any(names_keyspace)
 }
 
 /// Returns how many entries a request for a log asks for. The shards have refused or emptied what is not valid.
@@ -106,7 +118,7 @@ impl Merger {
                         .map_or(replies[0].1, |at| found[at].1),
                 );
             }
-            (Merge::Info, ..) => info(replies, reply)?,
+            (Merge::Info, ..) => info(replies, self.only_database, reply)?,
             (Merge::Log, ..) => newest(replies, self.limit, reply),
         }
         Some(())
@@ -200,7 +212,7 @@ fn add_up(lines: &[&str]) -> Option<String> {
 }
 
 /// The keyspace section comes last.
-fn info(replies: &[Decoded<'_>], reply: &mut Reply<'_>) -> Option<()> {
+fn info(replies: &[Decoded<'_>], only: Option<usize>, reply: &mut Reply<'_>) -> Option<()> {
     const TITLE: &str = "# Keyspace\r\n";
     let texts: Vec<String> = replies
         .iter()
@@ -210,7 +222,7 @@ fn info(replies: &[Decoded<'_>], reply: &mut Reply<'_>) -> Option<()> {
         reply.encoded(replies[0].1);
         return Some(());
     };
-    let mut databases = BTreeMap::<u32, Vec<&str>>::new();
+    let mut databases = BTreeMap::<usize, Vec<&str>>::new();
     let sections = texts
         .iter()
         .filter_map(|text| Some(text.split_once(TITLE)?.1));
@@ -219,6 +231,7 @@ fn info(replies: &[Decoded<'_>], reply: &mut Reply<'_>) -> Option<()> {
             databases.entry(db.parse().ok()?).or_default().push(fields);
         }
     }
+    databases.retain(|db, _| only.is_none_or(|only| only == *db));
     let mut text = format!("{others}{TITLE}");
     for (db, lines) in databases {
         text += &format!("db{db}:{}\r\n", add_up(&lines)?);

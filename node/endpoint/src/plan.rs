@@ -12,6 +12,9 @@ use crate::backlog::Backlog;
 use crate::maintenance::Maintenance;
 use crate::session::Session;
 
+/// The requests with which a client opens its connection, at most.
+const OPENING_MAX: usize = 8;
+
 /// Where one request runs in a cluster, outside a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Route {
@@ -44,8 +47,10 @@ impl Planner<'_> {
         {
             return Route::Ordered(slot);
         }
-        // Celery does not wait for the reply to SUBSCRIBE, so that must not wait for a shard that its jobs do not need.
-        if let Some(slot) = self.whole.filter(|_| self.is_subscription(request)) {
+        if let Some(slot) = self
+            .whole
+            .filter(|_| stays_with_database(command, policy.placement))
+        {
             return Route::Ordered(slot);
         }
         match policy.placement {
@@ -114,7 +119,11 @@ impl Planner<'_> {
             return (self.whole.and_then(|slot| routes.owner(slot)).or(home), 1);
         }
         let shards = || routes.layout().iter().map(|(shard, _)| *shard);
-        let any = || shards().find(|&shard| !routes.is_down(shard)).or(home);
+        let any = |preferred: Option<Slot>| {
+            let preferred = preferred.and_then(|slot| routes.owner(slot));
+            let mut candidates = preferred.into_iter().chain(shards());
+            candidates.find(|&shard| !routes.is_down(shard)).or(home)
+        };
         let last_shard = last_shard.filter(|&last| shards().any(|shard| shard == last));
         let mut chosen = None;
         let mut count = 0;
@@ -124,13 +133,16 @@ impl Planner<'_> {
             let (shard, end) = if is_transaction {
                 let (slot, end) = self.transaction(count);
                 let queuing = || last_shard.filter(|&last| is_queued && !routes.is_down(last));
-                let shard = slot.map_or_else(|| queuing().or_else(any), |slot| routes.owner(slot));
+                let shard = slot.map_or_else(
+                    || queuing().or_else(|| any(None)),
+                    |slot| routes.owner(slot),
+                );
                 (shard, end)
             } else {
                 match self.route(count) {
                     Route::Key(slot) | Route::Ordered(slot) => (routes.owner(slot), count + 1),
                     Route::Split(_) | Route::Everywhere(_) if count > 0 => break,
-                    Route::Any => (any(), count + 1),
+                    Route::Any => (any(self.preferred_slot(count, routes)), count + 1),
                     _ => (home, count + 1),
                 }
             };
@@ -151,6 +163,21 @@ impl Planner<'_> {
             }
         }
         (chosen, count)
+    }
+
+    /// Returns the home of the whole database on whose shard a request of [`Route::Any`] should run. A client that opens its
+    /// connection with one pipeline, such as HELLO and SELECT, then needs no other shard.
+    fn preferred_slot(&self, request: usize, routes: &impl Routes) -> Option<Slot> {
+        let args = self.backlog.args(request);
+        // The connection that REDIRECT names may be attached only to the home shard.
+        if args.is(0, "client") && args.len() > 1 && args.is(1, "tracking") {
+            return None;
+        }
+        let opening = (request..self.backlog.len()).take(OPENING_MAX);
+        let mut opening = opening.map(|request| self.backlog.args(request));
+        let select = opening.find(|args| args.len() == 2 && args.is(0, "select"));
+        let db = select.and_then(|args| usize::try_from(number::parse_u64(args.at(1))?).ok());
+        db.and_then(|db| routes.whole_database(db)).or(self.whole)
     }
 
     /// Returns the slot and the end of the transaction that continues at `start`, as far as it has arrived.
@@ -183,6 +210,17 @@ impl Planner<'_> {
         self.policies
             .resolve(self.backlog.args(request))
             .map_or(Effects::empty(), |(_, policy)| policy.effects)
+    }
+}
+
+/// Whether a command without keys runs on the shard of a whole database, so that its application needs no other shard.
+fn stays_with_database(command: &Description, placement: Placement) -> bool {
+    match command.name {
+        // Only the home shard knows every client.
+        "client|kill" => false,
+        // A move takes the scripts along.
+        "script|load" | "script|exists" => true,
+        _ => placement == Placement::Home,
     }
 }
 

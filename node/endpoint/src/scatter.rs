@@ -46,6 +46,10 @@ struct Broadcast {
     /// For WAIT, the shards that the session has written to.
     only: Option<Vec<ShardId>>,
     skips_down_shards: bool,
+    /// The home of the selected whole database. Its shard comes first, so INFO describes that.
+    whole: Option<Slot>,
+    /// Whether no other shard is asked.
+    is_local: bool,
 }
 
 #[derive(Debug)]
@@ -90,12 +94,14 @@ impl Scatter {
         choice: usize,
     ) -> Scatter {
         let mut scatter = Scatter::default();
+        let is_local = planner.whole.is_some() && merge::is_plain_info(planner.backlog.args(0));
         let merger = |merge, writes, keys| {
             Some(Merger {
                 merge,
                 writes,
                 keys,
                 choice,
+                only_database: is_local.then_some(planner.session.options().db),
                 limit: merge::log_limit(planner.backlog.args(0)),
             })
         };
@@ -110,6 +116,8 @@ impl Scatter {
                 writes,
                 only,
                 skips_down_shards: planner.effects(0).contains(Effects::SKIPS_DOWN_SHARDS),
+                whole: planner.whole,
+                is_local,
             });
             scatter
                 .requests
@@ -203,6 +211,8 @@ impl Scatter {
             writes,
             only,
             skips_down_shards,
+            whole,
+            is_local,
         }) = self
             .broadcast
             .as_ref()
@@ -218,6 +228,11 @@ impl Scatter {
         shards.retain(|(shard, _)| !(*skips_down_shards && routes.is_down(*shard)));
         if shards.is_empty() {
             shards.extend(layout.first());
+        }
+        let own_shard = whole.and_then(|slot| routes.owner(slot));
+        shards.sort_by_key(|(shard, _)| Some(*shard) != own_shard);
+        if *is_local {
+            shards.truncate(1);
         }
         let mut outdated = std::mem::take(&mut self.parts);
         for &(shard, digest) in shards {

@@ -60,6 +60,11 @@ impl Stall {
         self.since_ms.get_or_insert(now_ms);
     }
 
+    /// Starts the timeout again, but keeps the backoff.
+    pub(crate) fn extend(&mut self, now_ms: u64) {
+        self.since_ms = Some(now_ms);
+    }
+
     /// Records a failed attempt. The first retry is immediate.
     pub(crate) fn back_off(&mut self, now_ms: u64) {
         self.start(now_ms);

@@ -11,6 +11,7 @@
 
 mod events;
 mod half_close;
+mod ordering;
 mod presence;
 
 use std::rc::Rc;
@@ -30,6 +31,7 @@ use crate::lane::{Client, Lane, Source, Work};
 use crate::maintenance::Maintenance;
 use crate::messages::Duplicates;
 use crate::output::{Output, Piece};
+use crate::pending::{Claims, PendingChannels};
 use crate::plan::Planner;
 use crate::scatter::Scatter;
 use crate::scripts::{ScriptPool, Scripts};
@@ -73,6 +75,9 @@ pub struct Relay {
     /// Pushes that must not overtake the replies of the scatter.
     deferred: Vec<u8>,
     duplicates: Duplicates,
+    claims: Claims,
+    /// Whether the next request is a PUBLISH that waits for another connection's SUBSCRIBE.
+    is_publish_held: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,6 +120,7 @@ impl Relay {
         identity: Identity,
         policies: Rc<Policies>,
         pool: ScriptPool,
+        pending: PendingChannels,
         limits: Limits,
         access: Access,
     ) -> Relay {
@@ -142,6 +148,8 @@ impl Relay {
             output: Output::default(),
             deferred: Vec::new(),
             duplicates: Duplicates::default(),
+            claims: Claims::new(pending),
+            is_publish_held: false,
         }
     }
 
@@ -158,7 +166,7 @@ impl Relay {
         unread: usize,
         routes: &mut impl Routes,
     ) -> Option<u64> {
-        self.timeouts = timeouts;
+        (self.timeouts, self.is_publish_held) = (timeouts, false);
         self.release_events(now_ms, routes);
         self.follow_layout(routes);
         if self.presence.is_spreading {
@@ -170,10 +178,13 @@ impl Relay {
             return None;
         }
         self.maintain_presence(now_ms, routes);
+        self.claim_channels(now_ms);
         let absence = &self.presence.absence;
         (self.stall.next_ms(now_ms, timeouts.request_ms).into_iter())
             .chain(absence.next_ms(now_ms, self.absence_max_ms()))
             .chain(check_at_ms)
+            .chain(self.presence.next_ms(now_ms))
+            .chain(self.is_publish_held.then_some(now_ms + ordering::RETRY_MS))
             .chain(self.duplicates.next_ms())
             .min()
     }
@@ -209,7 +220,7 @@ impl Relay {
         } else if self.stall.may_retry(now_ms) && self.dispatch(now_ms, routes) {
             return true;
         }
-        if self.lanes.iter().any(Lane::is_sent) {
+        if self.is_publish_held || self.lanes.iter().any(Lane::is_sent) {
             return false;
         }
         self.stall.start(now_ms);
@@ -290,6 +301,11 @@ impl Relay {
                 self.start(shard, work, now_ms, routes);
             }
         } else if let (Some(shard), count) = self.next_serial(routes) {
+            let count = self.unheld(count, now_ms);
+            if count == 0 {
+                self.is_publish_held = true;
+                return false;
+            }
             let requests = self.backlog.bytes(0..count);
             let work = Work {
                 is_uncertain: self.uncertain > 0,

@@ -9,12 +9,17 @@ use crate::Routes;
 use crate::lane::{Lane, Work};
 use crate::stall::Stall;
 
+/// How long a client of a whole database waits for the other shards to learn of its subscription.
+const OTHER_SHARDS_MS: u64 = 100;
+
 #[derive(Debug, Default)]
 pub(super) struct Presence {
     /// Runs while an owner that should send messages is not attached.
     pub(super) absence: Stall,
     /// Output waits until all shards have a new subscription, so that its confirmation is true.
     pub(super) is_spreading: bool,
+    /// When it stops waiting for the shards of other databases.
+    spreads_until_ms: Option<u64>,
     /// Whether a message may be missing. No later one is delivered.
     pub(super) has_gap: bool,
     /// Whether an owner has accepted the client's credentials.
@@ -25,6 +30,12 @@ pub(super) struct Presence {
     seen: Option<(ShardId, u64)>,
     /// If they do, the shards that a subscriber has been listening to.
     shards: Vec<ShardId>,
+}
+
+impl Presence {
+    pub(super) fn next_ms(&self, now_ms: u64) -> Option<u64> {
+        self.spreads_until_ms.filter(|&at| at > now_ms)
+    }
 }
 
 impl Relay {
@@ -117,6 +128,26 @@ impl Relay {
         }
     }
 
+    /// Returns the shard of the client's whole database, if the client can do without the others for a while. Their next
+    /// owners deliver what it has missed, or close the connection.
+    fn own_shard(&self, routes: &impl Routes) -> Option<ShardId> {
+        let slot = routes.whole_database(self.session.options().db)?;
+        let is_independent = routes.journals_messages() && !self.session.follows_every_shard();
+        routes.owner(slot).filter(|_| is_independent)
+    }
+
+    fn go_on_without_other_shards(&mut self, now_ms: u64) {
+        let presence = &mut self.presence;
+        presence.absence.extend(now_ms);
+        if presence.is_spreading {
+            let until_ms = presence
+                .spreads_until_ms
+                .unwrap_or(now_ms + OTHER_SHARDS_MS);
+            presence.is_spreading = now_ms < until_ms;
+            presence.spreads_until_ms = presence.is_spreading.then_some(until_ms);
+        }
+    }
+
     /// Returns how long a client that listens may be without an owner.
     pub(super) fn absence_max_ms(&self) -> u64 {
         /// Longer than any outage, and safe to add to a time.
@@ -144,7 +175,8 @@ impl Relay {
         for nth in 0..needed {
             self.lane(routes.layout()[nth].0);
         }
-        let mut is_present = shards > 0;
+        let own_shard = self.own_shard(routes);
+        let (mut is_present, mut has_own_shard) = (shards > 0, false);
         for index in 0..self.lanes.len() {
             let lane = &self.lanes[index];
             let rank = routes.layout()[..needed]
@@ -159,6 +191,7 @@ impl Relay {
             let is_home = rank == Some(0) || routes.journals_messages();
             let has_feeds = lane.has_feeds(&self.session, is_home);
             let is_confirmed = has_feeds && (lane.is_idle() || lane.work().is_some());
+            has_own_shard |= is_confirmed && own_shard == Some(lane.shard);
             let has_left = || routes.layout().iter().all(|it| it.0 != lane.shard);
             is_present &= is_confirmed
                 || (rank.is_none() && !self.presence.is_spreading)
@@ -168,8 +201,10 @@ impl Relay {
             }
         }
         if is_present {
-            self.presence.is_spreading = false;
+            (self.presence.is_spreading, self.presence.spreads_until_ms) = (false, None);
             self.presence.absence = Stall::default();
+        } else if has_own_shard {
+            self.go_on_without_other_shards(now_ms);
         } else if self.session.listens() || self.presence.is_spreading {
             self.presence.absence.start(now_ms);
             // Requests in flight get their replies or errors first.

@@ -5,12 +5,14 @@ use std::io::{self, ErrorKind};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::LazyLock;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use almandine_audit::Via;
 use almandine_catalog::params::Params;
+use almandine_endpoint::PendingChannels;
 use almandine_endpoint::{Piece, Relay, Timeouts};
 use almandine_engine::clients::reply_limit::client_memory_limit;
 use almandine_engine::clients::{AfterDelivery, Client, Identity, Mailbox, Payload};
@@ -33,6 +35,9 @@ use crate::actors::connection::outbox::Outbox;
 use crate::actors::connection::scratch::Scratch;
 use crate::actors::connection::workers::ConnectionPermit;
 use crate::actors::connection::{RECORDS_LOW, Socket, yield_to_runtime};
+
+/// The connections of all workers share it.
+static PENDING_CHANNELS: LazyLock<PendingChannels> = LazyLock::new(PendingChannels::default);
 
 const READS_PER_TURN: usize = 4;
 /// How long after its last activity a closing client may take to read its replies. Until then, what it sends is
@@ -130,6 +135,7 @@ impl Connection {
             identity,
             router.borrow().policies.clone(),
             router.borrow().scripts.clone(),
+            PENDING_CHANNELS.clone(),
             params.limits(),
             access,
         );

@@ -1,7 +1,7 @@
 //! The admission of forwarded requests.
 
 use almandine_catalog::channels::Kind;
-use almandine_catalog::databases::covers_selected;
+use almandine_catalog::databases::{DatabaseSpec, covers_selected};
 use almandine_catalog::{Cause, CommandError, Flags, Group, Traits};
 use almandine_cluster::refusal;
 use almandine_cluster::slot::{SLOTS, Slot};
@@ -100,6 +100,15 @@ pub(in crate::execution) fn check_forwarded(request: &mut Request<'_>) -> Result
     }
     if effects.contains(Effects::SCANS) {
         request.session.cursors = Cursors::tagged(fingerprint(core));
+    }
+    // After a BUSY, the requests behind a SELECT would succeed on other shards, and in the wrong database.
+    if core.cluster.is_cluster()
+        && command.databases == DatabaseSpec::Selects
+        && core.has_suspended_script()
+    {
+        return Err(Cause::TryAgain
+            .error("A script is busy on the shard")
+            .into());
     }
     if core.cluster.is_cluster() {
         prepare_flush(request, mode, effects);

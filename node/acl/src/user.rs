@@ -193,19 +193,13 @@ impl User {
         selectors.any(|selector| selector.channels.allows(kind, name))
     }
 
-    /// Returns whether the user has read permission on `key`.
-    pub fn may_read(&self, key: &[u8]) -> bool {
-        let mut selectors = self.effective_selectors.iter();
-        self.is_unrestricted
-            || selectors.any(|selector| selector.keys.allows(key, Permissions::READ))
-    }
-
     /// Returns whether one selector grants both database `db` and read permission on `key`.
     pub fn may_read_in(&self, db: usize, key: &[u8]) -> bool {
-        self.effective_selectors.iter().any(|selector| {
-            u32::try_from(db).is_ok_and(|db| selector.databases.allows(db))
-                && selector.keys.allows(key, Permissions::READ)
-        })
+        self.is_unrestricted
+            || self.effective_selectors.iter().any(|selector| {
+                u32::try_from(db).is_ok_and(|db| selector.databases.allows(db))
+                    && selector.keys.allows(key, Permissions::READ)
+            })
     }
 
     /// Returns flags such as `on` and `nopass`.

@@ -115,8 +115,13 @@ impl<'a> Services<'a> {
         &self.0.audit
     }
 
-    pub(crate) fn record_denial(self, event: Event, command: &'static str, client: &Client) {
-        self.0.record_denial(event, command, client);
+    pub(crate) fn record_denial(
+        self,
+        event: Event,
+        request: (&'static str, usize),
+        client: &Client,
+    ) {
+        self.0.record_denial(event, request, client);
     }
 
     pub(crate) fn incidents(self) -> &'a Incidents {

@@ -121,6 +121,6 @@ impl Authorizer<'_> {
             at_ms: self.now_ms,
         };
         self.node
-            .record_denial(event, table::entry(request.id).name, client);
+            .record_denial(event, (table::entry(request.id).name, request.db), client);
     }
 }

@@ -74,13 +74,14 @@ impl Node {
     pub(crate) fn record_denial(
         &self,
         event: almandine_acl::Event,
-        command: &'static str,
+        (command, db): (&'static str, usize),
         client: &Client,
     ) {
         self.audit.add(|| Record {
             event: Event::Denial,
             command: Some(command),
             keys: Vec::from_iter((event.object != command.as_bytes()).then(|| text(&event.object))),
+            db: Some(db),
             context: context_name(event.context),
             result: Outcome::Denied,
             reason: Some(event.reason_name().to_owned()),

@@ -117,7 +117,9 @@ impl KeyObserver for Tracking {
 
     fn observe(&mut self, change: &KeyChange<'_>, it: &mut Context<'_>) {
         match *change {
-            KeyChange::Key { key, writer } => self.changed(&key.1, writer, it.clients, it.outgoing),
+            KeyChange::Key { key, writer } => {
+                self.changed((key.0, &key.1), writer, it.clients, it.outgoing)
+            }
             KeyChange::Emptied(_) | KeyChange::Replaced | KeyChange::Reloaded => {
                 self.flushed(it.clients, it.outgoing)
             }

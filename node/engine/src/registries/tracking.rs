@@ -54,8 +54,8 @@ pub struct Tracker {
 #[derive(Debug, Default)]
 struct Broadcast {
     listeners: BTreeSet<u64>,
-    /// Changed keys and the last client that wrote each.
-    keys: BTreeMap<Vec<u8>, Option<u64>>,
+    /// Changed keys with their databases, and the last client that wrote each.
+    keys: BTreeMap<(Vec<u8>, usize), Option<u64>>,
 }
 
 /// Options of CLIENT TRACKING ON.
@@ -151,14 +151,14 @@ impl Tracking {
     /// Invalidates a key that was modified or deleted. `writer` is the client that requested the change, if any.
     pub fn changed(
         &mut self,
-        key: &[u8],
+        (db, key): (usize, &[u8]),
         writer: Option<u64>,
         clients: &Clients,
         outgoing: &mut Outgoing,
     ) {
         for (prefix, broadcast) in &mut self.prefixes {
             if key.starts_with(prefix) {
-                broadcast.keys.insert(key.to_vec(), writer);
+                broadcast.keys.insert((key.to_vec(), db), writer);
                 self.has_pending_broadcasts = true;
             }
         }
@@ -229,14 +229,15 @@ impl Tracking {
                     continue;
                 };
                 let user = acl.user(&tracker.client.profile().user);
-                let should_notify = |key: &[u8], writer: Option<u64>| {
+                let should_notify = |db: usize, key: &[u8], writer: Option<u64>| {
                     (!tracker.no_loop || writer != Some(*listener))
-                        && user.is_some_and(|user| user.may_read(key))
+                        && user.is_some_and(|user| user.may_read_in(db, key))
                 };
                 let visible = keys
                     .iter()
-                    .filter(|(key, writer)| should_notify(key, **writer));
-                let keys: Vec<&[u8]> = visible.map(|(key, _)| key.as_slice()).collect();
+                    .filter(|((key, db), writer)| should_notify(*db, key, **writer));
+                let mut keys: Vec<&[u8]> = visible.map(|((key, _), _)| key.as_slice()).collect();
+                keys.dedup();
                 if !keys.is_empty() {
                     tracker.send_invalidation(&keys, clients, outgoing);
                 }

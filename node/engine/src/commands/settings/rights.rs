@@ -91,6 +91,7 @@ fn deny(call: &NodeCall<'_>, command: &Command, denial: Denial) -> CommandError 
         client: describe(client, &client.profile(), call.now_ms, bytes),
         at_ms: call.now_ms,
     };
-    call.services.record_denial(event, command.name, client);
+    call.services
+        .record_denial(event, (command.name, call.session.db), client);
     user.denial_error(denial, command)
 }

@@ -28,7 +28,7 @@ pub use keyspace::db::{
     Loan, Removed, StoredKey, Thawed, Ttl, Waiters,
 };
 pub use keyspace::tables::{GROUPS, KeyHasher, Layout, SLOTS, SlotOf};
-pub use primitives::access::{Access, Usage};
+pub use primitives::access::{Access, Tracking, Usage};
 pub use primitives::blob::Blob;
 pub use primitives::long_string::SharedBytes;
 pub use primitives::member::Member;

@@ -76,7 +76,7 @@ pub enum Task {
     Remove(remove::Flags),
     /// Continue after the quorum or a primary is lost for good
     Recover(recover::Flags),
-    /// List the databases of a cluster, make them whole or sharded, or move one
+    /// List the databases, give one a policy or a limit, make them whole or sharded, or move one
     #[command(subcommand)]
     Database(database::Action),
     /// Follow another site, switch roles with it, or take over from it

@@ -30,6 +30,7 @@ imagePullSecrets: []
 
 # Server parameters, such as `maxmemory-policy: allkeys-lru`. A list gives a parameter several arguments. They override
 # the chart's defaults: appendonly yes, save "", ack-mode durable and, in a group, min-insync 2.
+# Single databases get their settings with `database-maxmemory-policy: [1, noeviction]` and `database-maxmemory: [2, 1gb]`.
 config: {}
 
 auth:

@@ -156,7 +156,7 @@ const renderSlots = ({ node, shards, deployment: { nodes, migrations } }) => {
   setText(byId('slots-note'), `${count(primaries.filter(isServing))} of ${integerFormat.format(SLOTS)} have a working primary${moving.length > 0 ? `, ${count(migrations)} moving (underlined)` : ''}`);
 };
 
-const renderDatabases = ({ shards, deployment: { nodes } }) => {
+const renderDatabases = ({ node: { mode }, shards, deployment: { nodes } }) => {
   const reports = nodes.flatMap((node) => (node.summary?.databases ?? []).map((it) => ({ ...it, node })));
   const numbers = [...new Set(reports.map((it) => it.number))].sort((a, b) => a - b);
   byId('databases-section').hidden = numbers.length === 0;
@@ -164,9 +164,17 @@ const renderDatabases = ({ shards, deployment: { nodes } }) => {
     const own = reports.filter((it) => it.number === number), { home } = own[0];
     const owner = nodes.find((it) => it.is_primary && shards[it.shard]?.ranges.some(([first, last]) => first <= home && home <= last));
     const kind = home === null ? 'sharded' : `whole, on ${owner ? withHost(owner.address) : 'no shard'}`;
-    const keys = sum(own, (it) => (it.node.is_primary ? it.keys : 0));
-    const note = `${pluralize(keys, 'key')} · ${formatCount(sum(own, (it) => it.requests_per_s))} requests/s`;
-    return create('li', '', create('span', '', create('b', '', `Database ${number}`), ` ${kind}`), create('span', 'meta', note));
+    const held = own.filter((it) => it.node.is_primary && (home === null || it.node === owner));
+    const limit = sum(held, (it) => it.limit);
+    const note = [
+      pluralize(sum(held, (it) => it.keys), 'key'),
+      `${formatBytes(sum(held, (it) => it.bytes))}${limit > 0 ? ` of ${formatBytes(limit)}` : ''}`,
+      `${formatCount(sum(own, (it) => it.evicted))} evicted`,
+      `${formatCount(sum(own, (it) => it.hits))} hits`,
+      `${formatCount(sum(own, (it) => it.misses))} misses`,
+      `${formatCount(sum(own, (it) => it.requests_per_s))} requests/s`,
+    ].join(' · ');
+    return create('li', '', create('span', '', create('b', '', `Database ${number}`), mode === 'cluster' ? ` ${kind}` : ''), create('span', 'meta', note));
   }));
 };
 const renderTransfers = ({ shards, deployment: { nodes, migrations } }) => {

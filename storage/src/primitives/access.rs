@@ -34,6 +34,14 @@ pub enum Access {
     },
 }
 
+/// The variants of [`Access`], without their clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Tracking {
+    Lru,
+    Lrm,
+    Lfu,
+}
+
 /// A key's LRU or LFU information, as stored in snapshots.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Usage {
@@ -52,6 +60,18 @@ impl Default for Access {
 }
 
 impl Access {
+    /// Derives another variant from [`Access::Lfu`], which has the fields of all.
+    #[inline]
+    #[must_use]
+    pub fn with_tracking(self, tracking: Tracking) -> Access {
+        let (Access::Lru { now_s } | Access::Lrm { now_s } | Access::Lfu { now_s, .. }) = self;
+        match tracking {
+            Tracking::Lru => Access::Lru { now_s },
+            Tracking::Lrm => Access::Lrm { now_s },
+            Tracking::Lfu => self,
+        }
+    }
+
     /// Returns the access bits of a new key.
     #[inline]
     pub fn initial(self) -> u32 {

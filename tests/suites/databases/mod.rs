@@ -1,7 +1,10 @@
 //! Sharded and whole databases in a cluster. The simulator covers the crash points, and `endpoint` the commands and libraries.
 
+mod bystander;
 mod copies;
 mod kinds;
+mod limits;
+mod neighbours;
 mod sites;
 
 use almandine_tests::cluster::Plan;

@@ -1,11 +1,12 @@
 //! The users, roles and cluster-wide parameters in a backup.
 
+use almandine_catalog::params::{DATABASE_LIMITS, DATABASE_POLICIES};
 use almandine_protocol::Value;
 use anyhow::{Context, Result, anyhow};
 use serde::{Deserialize, Serialize};
 
-use crate::client::{Connection, Connector, ErrorReply, field};
-use crate::deployment::{Deployment, Mode, Role};
+use crate::client::{Connection, Connector, ErrorReply, Fields, field};
+use crate::deployment::{Deployment, Mode, Role, optional};
 use crate::output;
 
 const ROLE_RESET: &str = "resetkeys resetchannels alldbs clearselectors";
@@ -63,7 +64,9 @@ impl Settings {
                 }
             }
         }
-        if mode != Mode::Standalone {
+        if mode == Mode::Standalone {
+            settings.read_database_settings(connection)?;
+        } else {
             for entry in connection
                 .call(&["CLUSTER", "SETTINGS", "LIST"])?
                 .elements()
@@ -86,6 +89,17 @@ impl Settings {
             }
         }
         Ok(settings)
+    }
+
+    /// A standalone server has no cluster-wide parameters, but these belong to its data.
+    fn read_database_settings(&mut self, connection: &mut Connection) -> Result<()> {
+        let reply =
+            optional(connection.call(&["CONFIG", "GET", DATABASE_POLICIES, DATABASE_LIMITS]))?;
+        let values = reply.map(Fields::from_pairs).unwrap_or_default();
+        for (name, value) in values.iter().filter(|(_, value)| !value.is_empty()) {
+            self.push(["CONFIG", "SET", name, value].map(str::as_bytes));
+        }
+        Ok(())
     }
 
     fn push<'a>(&mut self, words: impl IntoIterator<Item = &'a [u8]>) {

@@ -5,7 +5,7 @@ use anyhow::{Result, bail};
 use serde::Serialize;
 
 use super::site::Site;
-use super::{Deployment, Node};
+use super::{Deployment, Mode, Node};
 use crate::client::{Address, Fields};
 use crate::output;
 
@@ -52,7 +52,21 @@ impl Node {
         self.capacity().unwrap_or(u64::MAX).saturating_sub(used)
     }
 
-    /// A migration evicts keys, if the policy allows it, until it has brought half of `maxmemory`.
+    /// Returns the size of the dataset at which a migration stops, 5 % below the limit.
+    pub(crate) fn migration_capacity(&self) -> Option<u64> {
+        let limit = self.capacity()? / 100 * 95;
+        Some(limit.saturating_sub(self.number("used_memory_startup").unwrap_or(0)))
+    }
+
+    /// Returns the bytes that a whole database can bring. No key is evicted for it.
+    pub(crate) fn room_for_move(&self) -> u64 {
+        let used = self.dataset_bytes().unwrap_or(0);
+        self.migration_capacity()
+            .unwrap_or(u64::MAX)
+            .saturating_sub(used)
+    }
+
+    /// A copy may evict keys, if the policy allows it, but should not take more than half of `maxmemory` that way.
     pub(crate) fn room_for_import(&self) -> u64 {
         match self.get("maxmemory_policy") {
             Some("noeviction") => self.room(),
@@ -63,7 +77,7 @@ impl Node {
 
 impl Deployment {
     /// Returns a reachable node, a primary if there is one.
-    fn informant(&self) -> Option<&Node> {
+    pub(crate) fn informant(&self) -> Option<&Node> {
         let mut nodes = self.primaries().chain(&self.nodes);
         nodes.find(|node| node.info.is_ok())
     }
@@ -125,21 +139,27 @@ impl Deployment {
         roomy.min_by_key(|it| load(it).1)
     }
 
-    /// Describes each database of a cluster.
-    pub(crate) fn databases(&self) -> impl Iterator<Item = DatabaseRow> {
-        let (homes, changing) = (
-            self.homes(),
-            self.informant().and_then(Node::changing_database),
-        );
-        (0..self.database_count()).map(move |db| DatabaseRow {
+    /// Describes a database. Outside a cluster, each is whole.
+    pub(crate) fn database(&self, db: usize) -> DatabaseRow {
+        let (home, is_cluster) = (self.homes().get(db), self.mode == Mode::Cluster);
+        let owner = if is_cluster {
+            self.owner_of_database(db)
+        } else {
+            self.primaries().next()
+        };
+        DatabaseRow {
             number: db,
-            kind: homes.get(db).map_or("sharded", |_| "whole"),
-            changing: changing == Some(db),
-            slot: homes.get(db).map(|slot| slot.index()),
-            primary: self.owner_of_database(db).map(|it| it.address.clone()),
+            kind: if is_cluster && home.is_none() {
+                "sharded"
+            } else {
+                "whole"
+            },
+            changing: self.informant().and_then(Node::changing_database) == Some(db),
+            slot: home.map(|slot| slot.index()),
+            primary: owner.map(|it| it.address.clone()),
             keys: self.keys_in(db),
             requests_per_second: self.nodes.iter().filter_map(|it| it.requests_in(db)).sum(),
-        })
+        }
     }
 
     /// Describes the databases that are whole or have keys, unless the cluster has only a sharded database 0.
@@ -148,28 +168,33 @@ impl Deployment {
             .informant()
             .is_some_and(|it| it.get("cluster_databases").is_some());
         let is_used = |it: &DatabaseRow| it.keys > 0 || it.slot.is_some() || it.changing;
-        Vec::from_iter(self.databases().filter(|it| has_several && is_used(it)))
+        let all = (0..self.database_count()).map(|db| self.database(db));
+        Vec::from_iter(all.filter(|it| has_several && is_used(it)))
     }
 }
 
 impl DatabaseRow {
+    pub(crate) const COLUMNS: [&str; 5] = ["DATABASE", "KIND", "SHARD", "KEYS", "REQUESTS/S"];
+
+    pub(crate) fn cells(&self) -> Vec<String> {
+        vec![
+            self.number.to_string(),
+            format!(
+                "{}{}",
+                self.kind,
+                if self.changing { ", changing" } else { "" }
+            ),
+            match (&self.primary, self.slot) {
+                (Some(primary), _) => primary.to_string(),
+                (None, Some(_)) => "none".to_owned(),
+                (None, None) => "all".to_owned(),
+            },
+            self.keys.to_string(),
+            self.requests_per_second.to_string(),
+        ]
+    }
+
     pub(crate) fn table(rows: &[DatabaseRow]) -> String {
-        let cells = |it: &DatabaseRow| {
-            vec![
-                it.number.to_string(),
-                format!("{}{}", it.kind, if it.changing { ", changing" } else { "" }),
-                match (&it.primary, it.slot) {
-                    (Some(primary), _) => primary.to_string(),
-                    (None, Some(_)) => "none".to_owned(),
-                    (None, None) => "all".to_owned(),
-                },
-                it.keys.to_string(),
-                it.requests_per_second.to_string(),
-            ]
-        };
-        output::table(
-            &["DATABASE", "KIND", "SHARD", "KEYS", "REQUESTS/S"],
-            rows.iter().map(cells),
-        )
+        output::table(&DatabaseRow::COLUMNS, rows.iter().map(DatabaseRow::cells))
     }
 }

@@ -9,6 +9,7 @@ mod reports;
 mod retry;
 mod site;
 mod state;
+mod usage;
 
 use std::fmt;
 use std::time::Duration;
@@ -24,6 +25,7 @@ pub(crate) use self::ownership::Ownership;
 pub(crate) use self::retry::Retry;
 pub(crate) use self::site::Site;
 pub(crate) use self::state::State;
+pub(crate) use self::usage::{Usage, Usages};
 use crate::client::{Address, Fields};
 
 /// The interval at which a task that waits for a change reads the state again.

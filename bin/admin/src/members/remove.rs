@@ -55,7 +55,7 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
         .try_for_each(|node| check(deployment, node))?;
     let (running, dead): (Vec<Node>, Vec<Node>) =
         leaving.iter().cloned().partition(|node| node.info.is_ok());
-    let evacuation = Evacuation::plan(deployment, flags.size, &running)?;
+    let evacuation = Evacuation::plan(&operation, flags.size, &running)?;
     let refills = refills(deployment, &leaving);
     for (spare, primary) in &refills {
         output::line(format_args!("Plan: make {spare} a replica of {primary}."));

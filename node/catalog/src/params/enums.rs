@@ -1,9 +1,11 @@
 //! Enumerated parameter values.
 
+use almandine_storage::Tracking;
+
 use crate::params::kind::Keywords;
 
 /// The eviction policy (`maxmemory-policy`).
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Policy {
     /// Reject writes instead of evicting.
     #[default]
@@ -37,6 +39,15 @@ impl Policy {
     /// Returns whether keys are ranked by modification time.
     pub fn is_lrm(self) -> bool {
         matches!(self, Policy::AllkeysLrm | Policy::VolatileLrm)
+    }
+
+    #[inline]
+    pub fn tracking(self) -> Tracking {
+        match self {
+            _ if self.is_lfu() => Tracking::Lfu,
+            _ if self.is_lrm() => Tracking::Lrm,
+            _ => Tracking::Lru,
+        }
     }
 
     /// Returns whether the policy needs per-key usage metadata.

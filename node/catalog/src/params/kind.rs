@@ -319,6 +319,12 @@ impl Kind for MemoryShare {
 pub trait Keywords: Copy + Default + PartialEq + 'static {
     /// All keywords, in the order that errors list them. If a value has several, the first is printed.
     const KEYWORDS: &'static [(&'static str, Self)];
+
+    /// Returns the first keyword of this value.
+    fn keyword(self) -> &'static str {
+        let found = Self::KEYWORDS.iter().find(|(_, other)| *other == self);
+        found.map_or("", |(name, _)| name)
+    }
 }
 
 /// Parses one of the keywords of `T`.
@@ -343,8 +349,7 @@ impl<T: Keywords> Kind for OneOf<T> {
     }
 
     fn print(&self, value: &T, out: &mut Vec<u8>) {
-        let word = T::KEYWORDS.iter().find(|(_, other)| other == value);
-        out.extend_from_slice(word.map_or("", |(name, _)| name).as_bytes());
+        out.extend_from_slice(value.keyword().as_bytes());
     }
 
     fn synopsis(&self) -> String {

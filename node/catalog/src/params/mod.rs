@@ -28,6 +28,7 @@ pub mod layers;
 mod modules;
 pub mod node_timeout;
 mod password;
+mod per_database;
 mod probability;
 pub mod rewrite;
 pub mod secret_files;
@@ -56,7 +57,7 @@ use almandine_protocol::Limits;
 use almandine_storage::formats::rdb::{
     ChecksumMode, Compression, Family, LoadChecks, Verify, Versions,
 };
-use almandine_storage::{Access, Thresholds};
+use almandine_storage::{Access, Databases, Thresholds};
 
 pub use self::time_series::{AutomaticRule, CompactionPolicy};
 pub use crate::params::compound::{OutputLimit, OutputLimits, SavePoint, ShutdownOptions};
@@ -66,6 +67,7 @@ pub use crate::params::enums::{
 };
 pub use crate::params::kind::{Bytes, MemoryOrPercent};
 pub use crate::params::password::{PasswordHash, sha256_hex};
+pub use crate::params::per_database::{ByDatabase, DATABASE_LIMITS, DATABASE_POLICIES};
 pub use crate::params::successor::Successor;
 pub use crate::params::table::{Params, TABLE};
 pub use crate::params::version::RedisVersion;
@@ -345,19 +347,33 @@ impl Params {
         }
     }
 
-    /// Returns how key accesses are recorded under the current eviction policy.
-    pub fn access(&self, now_ms: i64, random: u32) -> Access {
-        let now_s = u64::try_from(now_ms / 1000).unwrap_or(0);
-        match self.maxmemory_policy {
-            policy if policy.is_lrm() => Access::Lrm { now_s },
-            policy if !policy.is_lfu() => Access::Lru { now_s },
-            _ => Access::Lfu {
-                now_s,
-                log_factor: self.lfu_log_factor,
-                decay_minutes: self.lfu_decay_time,
-                random,
-            },
+    /// Sets the clock of `dbs`, and how they record accesses at the time `access_ms`. `random` is called only for LFU.
+    #[inline]
+    pub fn set_clock(
+        &self,
+        dbs: &mut Databases,
+        now_ms: i64,
+        access_ms: i64,
+        random: impl FnOnce() -> u32,
+    ) {
+        let has_policies = !self.database_maxmemory_policy.is_empty();
+        let needs_random = has_policies || self.maxmemory_policy.is_lfu();
+        let lfu = Access::Lfu {
+            now_s: u64::try_from(access_ms / 1000).unwrap_or(0),
+            log_factor: self.lfu_log_factor,
+            decay_minutes: self.lfu_decay_time,
+            random: if needs_random { random() } else { 0 },
+        };
+        dbs.set_now(now_ms, lfu.with_tracking(self.maxmemory_policy.tracking()));
+        if has_policies {
+            dbs.set_lfu(lfu);
         }
+    }
+
+    /// Makes each database record the accesses that its policy needs.
+    pub fn configure_tracking(&self, dbs: &mut Databases) {
+        let common = self.maxmemory_policy.tracking();
+        dbs.set_tracking(|db| Some(self.policy_of(db).tracking()).filter(|it| *it != common));
     }
 
     /// Returns the compression selected by `rdbcompression`.

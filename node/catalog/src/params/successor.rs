@@ -27,7 +27,7 @@ impl Param {
     pub fn successor_sizes(&self, params: &Params) -> Option<Vec<u64>> {
         let applies = match self.name {
             "databases" => !params.cluster_enabled,
-            "maxmemory-policy" => params.maxmemory != 0,
+            "maxmemory-policy" => params.maxmemory != 0 || !params.database_maxmemory.is_empty(),
             // A node without any endpoint is judged by whether its primary's has clients.
             "endpoint-port" | "endpoint-tls-port" => params.has_endpoint(),
             "appendfsync" => params.appendonly,

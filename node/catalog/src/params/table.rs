@@ -26,6 +26,7 @@ use crate::params::kind::{
 };
 use crate::params::node_timeout::{MillisOrAuto, NodeTimeout};
 use crate::params::password::Sha256Hex;
+use crate::params::per_database::{ByDatabase, PerDatabase};
 use crate::params::probability::Probability;
 use crate::params::security::Words;
 use crate::params::switch::YesNoOr;
@@ -167,6 +168,8 @@ parameters! {
     "Memory" {
         maxmemory ~ "memory": u64 = "0", Int::memory(), Live, Works, Rehearsed, "Memory limit in bytes, above which `maxmemory-policy` applies. 0 means no limit.";
         maxmemory_policy: Policy = "noeviction", OneOf::ANY, Live, Works, Equal, "Eviction policy when `maxmemory` is reached. `volatile-*` policies evict only keys with a TTL; `noeviction` rejects writes that need memory.";
+        database_maxmemory: ByDatabase<u64> = "", PerDatabase(Int::memory()), Live, Works, Equal, "Memory limits of single databases, such as `2 100mb 3 1gb`. A database at its limit evicts its own keys or rejects writes, as its policy says.";
+        database_maxmemory_policy: ByDatabase<Policy> = "", PerDatabase(OneOf::ANY), Live, Works, Equal, "Eviction policies of single databases, such as `1 noeviction 2 allkeys-lru`. The other databases follow `maxmemory-policy`.";
         tier_dir: String = "", Text::ANY, Startup, Works, Rehearsed, "Directory on a local SSD to which the coldest values move above `maxmemory`. A relative path starts at `dir`. If empty, all values stay in memory.";
         tier_size: u64 = "0", Int::memory(), Startup, Works, Rehearsed, "Maximum size in bytes of the file in `tier-dir`, of which values can fill two thirds. At least 64mb; 0 means half of the space that is free at startup or taken by the node's data files.";
         tier_spill_all: bool = "no", YesNo, Live, Works, Free, "For tests: after each command, write every value that can move to the tier, whatever its size.";

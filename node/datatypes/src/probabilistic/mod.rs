@@ -10,7 +10,6 @@ pub mod top_k;
 use std::cell::Cell;
 use std::ops::RangeInclusive;
 
-use almandine_catalog::params::Policy;
 use almandine_catalog::{Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::{Reply, number};
 use almandine_storage::Value;
@@ -56,9 +55,10 @@ struct Budget<'a> {
 impl<'a> Budget<'a> {
     fn of(call: &Call<'a>) -> Self {
         let limit = call.params.maxmemory.max(call.memory.inherited_limit) as usize;
-        let credit = match call.params.maxmemory_policy {
-            Policy::NoEviction if !call.params.has_tier() => 0,
-            _ => limit / EVICTION_CREDIT_DIVISOR,
+        let credit = if call.params.allows_eviction() || call.params.has_tier() {
+            limit / EVICTION_CREDIT_DIVISOR
+        } else {
+            0
         };
         Budget {
             memory: call.memory,

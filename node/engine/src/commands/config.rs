@@ -1,6 +1,6 @@
 //! CONFIG: gets and sets parameters and rewrites the configuration file.
 
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 
 use almandine_acl::file;
 use almandine_catalog::params::{Change, Param, Params, TABLE, rewrite as conf};
@@ -11,6 +11,7 @@ use almandine_storage::primitives::glob::Glob;
 
 use super::{CommandResult, NodeCall, settings};
 use crate::commands::table;
+use crate::node::database_settings;
 use crate::node::effects::{Effect, Rebind};
 use crate::process::open_files;
 
@@ -28,7 +29,14 @@ pub(crate) enum Occasion {
 
 /// Handles CONFIG GET. As in Redis, a name without wildcards is echoed as the client spelled it.
 pub fn get(call: &mut NodeCall<'_>) -> CommandResult {
-    let params = call.services.latest_params();
+    let mut params = call.services.latest_params();
+    // The endpoint looks like a standalone server, whose clients take this for the range of SELECT.
+    if let Some(topology) = call.cluster.topology()
+        && call.cluster.is_cluster()
+        && call.session.forwarded.is_some()
+    {
+        Arc::make_mut(&mut params).databases = topology.databases().count();
+    }
     let mut found: Vec<(&str, &[u8], &Param)> = Vec::new();
     let mut budget = work::budget(&call.keys());
     for pattern in call.args.from(2) {
@@ -67,10 +75,12 @@ pub fn set(call: &mut NodeCall<'_>) -> CommandResult {
                 .iter()
                 .any(|(param, ..)| param.reason_not_cluster_wide().is_none()));
     // A home region that only one node knew of would move the primaries depending on which node is asked.
-    let moves_home = chosen.iter().any(|(param, ..)| param.name == HOME_REGION)
+    // Likewise, a failover would end the protection of a database.
+    let needs_all = |name| name == HOME_REGION || database_settings::PARAMETERS.contains(&name);
+    let is_always_shared = chosen.iter().any(|(param, ..)| needs_all(param.name))
         && call.params.runs_raft()
         && !settings::is_nested(call);
-    if is_shared || moves_home {
+    if is_shared || is_always_shared {
         return settings::change(call, call.command.name, call.args);
     }
     assign(call, &chosen, Occasion::Request)?;
@@ -160,6 +170,7 @@ pub(super) fn assign(
         };
         let tls_param = changed.iter().find(|name| name.starts_with("tls-"));
         let credentials = tls_param.map(load).transpose()?;
+        store_database_settings(call, &after, &changed)?;
         rebind(call, &before, &after, &changed)?;
         // No later step may fail: this releases the locks on the old RDB and AOF paths, which is not rolled back.
         if let Err(error) = switch_file_locks(call, &after, &changed) {
@@ -172,6 +183,21 @@ pub(super) fn assign(
         call.services.publish_params(after, changed);
     }
     Ok(())
+}
+
+fn store_database_settings(
+    call: &NodeCall<'_>,
+    after: &Params,
+    changed: &[String],
+) -> CommandResult {
+    let is_stored = |name: &&String| database_settings::PARAMETERS.contains(&name.as_str());
+    match changed.iter().find(is_stored) {
+        Some(name) if !after.runs_raft() && call.services.effects().has_handler() => {
+            let stored = database_settings::store(after);
+            stored.map_err(|error| failed(name, &format!("can't store it in 'dir': {error}")))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Moves the client ports, if any of the `changed` parameters affects them.

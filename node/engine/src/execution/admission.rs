@@ -15,8 +15,9 @@ use super::busy_keys::{
     may_have_busy_keys, must_wait_for_expiry, must_wait_for_keys, writes_indexed_key,
 };
 use super::consistency::{ReadBarrier, check_read_barrier};
-use super::eviction::{EvictionProgress, ignores_maxmemory};
+use super::eviction::ignores_maxmemory;
 use super::forwarded::check_forwarded;
+use super::memory_checks::{check_database_memory, check_node_memory};
 use super::own_writes::Writer::{
     self, ActiveExpiry, DropIndex, Eviction, FailoverGetAck, GetAck, Indexes, LazyExpiry,
     Libraries, Migration, Ping, Scripts, SiteMarker, SiteSeal, UrgentTrim,
@@ -28,7 +29,7 @@ use crate::clients::reply_limit::client_memory_limit;
 use crate::clients::restore::RestoreLock;
 use crate::clients::session::{ReplyMode, Session, TrackingMode};
 use crate::commands::server::guard_debug;
-use crate::commands::{Command, settings, table};
+use crate::commands::{Command, settings};
 use crate::node::effects::Effect;
 use crate::node::login::Presented;
 use crate::scripting::busy_text;
@@ -50,7 +51,7 @@ impl From<CommandError> for Refusal {
     }
 }
 
-type Verdict = Result<(), Refusal>;
+pub(super) type Verdict = Result<(), Refusal>;
 
 /// A request, and the engine that is asked to run it.
 pub(super) struct Request<'a> {
@@ -126,7 +127,9 @@ restrictions! {
     LimitedUser { session: |it| it.login.access() == Access::Limited, check: check_acl, rounds: Rounds::All }
     Forwarded { session: |it| it.forwarded.is_some(), check: check_forwarded }
     Slots { node: |core| core.cluster.is_cluster(), session: |it| it.forwarded.is_none(), check: check_slots, rounds: Rounds::All }
-    Memory { node: |core| core.params.maxmemory > 0, check: check_memory, rounds: Rounds::All }
+    // It precedes `Memory`, so that a database at its limit evicts no other's keys. No round runs in such a database.
+    DatabaseMemory { node: |core| !core.params.database_maxmemory.is_empty(), check: check_database_memory, rounds: Rounds::All }
+    Memory { node: |core| core.params.maxmemory > 0, check: check_node_memory, rounds: Rounds::All }
     DiskError {
         node: |core| core.node.write_error().is_some(),
         check: check_disk,
@@ -321,7 +324,7 @@ impl Request<'_> {
     }
 
     #[inline]
-    fn has_any_flag(&self, flags: Flags) -> bool {
+    pub(super) fn has_any_flag(&self, flags: Flags) -> bool {
         let scripting = &self.engine.core.scripting;
         scripting.has_any_flag(self.command, self.args, self.session, flags)
     }
@@ -360,32 +363,6 @@ fn check_acl(it: &mut Request<'_>) -> Verdict {
 
 fn check_slots(it: &mut Request<'_>) -> Verdict {
     admit_slots(&mut it.engine.core, it.command, it.args, it.session).map_err(Refusal::Error)
-}
-
-/// Evicts keys for a command that may allocate, and rejects it if nothing can be evicted.
-fn check_memory(it: &mut Request<'_>) -> Verdict {
-    let (allocates, args) = (it.has_any_flag(Flags::DENYOOM), it.args);
-    let Engine { core, eviction, .. } = it.engine;
-    eviction.delays_request = false;
-    let bytes = || args.from(0).map(<[u8]>::len).sum();
-    let fails = allocates && eviction.evict_for_request(core, bytes) == EvictionProgress::Exhausted;
-    fail_if(
-        fails && !is_spared_oom(it),
-        "OOM command not allowed when used memory > 'maxmemory'.",
-    )
-}
-
-/// Whether a request gets no OOM error, because eviction is only stopped and the error would mislead.
-#[cold]
-fn is_spared_oom(it: &Request<'_>) -> bool {
-    let core = &it.engine.core;
-    if it.session.restore.is_some() && it.command.name == "backup|replay" {
-        // A restore must be able to empty a full target.
-        let replayed = (it.args.len() > 2).then(|| table::resolve_entry(it.args.tail(2)));
-        return !matches!(replayed, Some(Ok((_, command))) if command.flags.contains(Flags::DENYOOM));
-    }
-    // A later row has the error that makes clients retry, or look for another primary.
-    core.role.rejects_writes() || core.registries.restore.is_held()
 }
 
 fn check_disk(it: &mut Request<'_>) -> Verdict {

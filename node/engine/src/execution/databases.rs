@@ -22,6 +22,7 @@ impl Core {
                 .homes
                 .clone_from(view.topology.databases().homes());
         }
+        self.configure_databases();
     }
 }
 

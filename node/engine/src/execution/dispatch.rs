@@ -113,10 +113,7 @@ impl Engine {
         self.core.registries.outgoing.set_current_client(None);
         self.core.timer().close_run(requests, session);
         self.core.stats.meter.finish_batch();
-        self.core
-            .stats
-            .requests
-            .count(session.db, progress.done - first);
+        self.core.stats.databases.of(session.db).requests += (progress.done - first) as u64;
         if progress.done > first {
             // A loading node has no role yet, but ROLE, HELLO and INFO report it as a primary. A client that takes the
             // node for a primary expects linearizable reads, and is disconnected if the node becomes a replica.

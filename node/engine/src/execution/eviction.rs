@@ -17,6 +17,7 @@ use super::admission::{Restrictions, Row};
 use super::client_eviction::client_excess;
 use super::own_writes::Writer;
 use super::tier::spilling;
+use super::victim_pool::{Scope, all_evictable_keys, policies_in_turn};
 use crate::process::scheduler::{Priority, Work};
 use crate::stats::latency;
 
@@ -99,7 +100,7 @@ impl Eviction {
         core.stats
             .record_over_limit(excess > 0, core.keyspace.now_ms);
         let is_large = excess > core.params.maxmemory as usize / BACKGROUND_DIVISOR;
-        self.needs_background |= is_large && core.params.maxmemory_policy != Policy::NoEviction;
+        self.needs_background |= is_large && core.params.allows_eviction();
         if core.has_tier() {
             let limit = core.params.maxmemory as usize;
             let overshoot = if enforces_maxmemory(core) {
@@ -200,16 +201,7 @@ impl Eviction {
             Choice::NoCandidate => return EvictionProgress::Exhausted,
         };
         self.pending_free = None;
-        let started = core.stats.start_latency_event();
-        let evicted = core
-            .keyspace
-            .evict(db, &key, &core.params, &core.node.lazyfree);
-        core.stats
-            .finish_latency_event(latency::EVICTION_DEL, started, core.keyspace.now_ms);
-        if evicted.is_some() {
-            core.stats.keyspace.evicted += 1;
-            core.notify_changes();
-        }
+        evict_key(core, db, &key);
         EvictionProgress::InProgress
     }
 
@@ -226,6 +218,19 @@ impl Eviction {
                 EvictionProgress::Waiting
             }
         }
+    }
+}
+
+pub(super) fn evict_key(core: &mut Core, db: usize, key: &[u8]) {
+    let started = core.stats.start_latency_event();
+    let evicted = core
+        .keyspace
+        .evict(db, key, &core.params, &core.node.lazyfree);
+    core.stats
+        .finish_latency_event(latency::EVICTION_DEL, started, core.keyspace.now_ms);
+    if evicted.is_some() {
+        core.stats.count_evicted(db, 1);
+        core.notify_changes();
     }
 }
 
@@ -300,10 +305,8 @@ pub(super) fn ignores_maxmemory(core: &Core) -> bool {
 
 /// Whether no key may be evicted, now or after more writes of the same kind.
 pub(super) fn cannot_evict(core: &Core) -> bool {
-    match core.params.maxmemory_policy {
-        Policy::NoEviction => true,
-        policy => policy.only_volatile() && core.keyspace.dbs.iter().all(|db| db.expires() == 0),
-    }
+    let (params, dbs) = (&core.params, &core.keyspace.dbs);
+    params.policies().any(Policy::only_volatile) && all_evictable_keys(dbs, params) == 0
 }
 
 /// Whether [`Eviction::evict_for_request`] would find nothing to free.
@@ -317,21 +320,35 @@ pub(super) fn is_out_of_memory(core: &Core) -> bool {
 
 /// Whether the excess is tolerated because of keys protected by BLESS, as in Redis.
 fn tolerates_blessed_excess(core: &Core) -> bool {
-    core.params.maxmemory_policy != Policy::NoEviction
+    core.params.allows_eviction()
         && excess(core) <= core.params.maxmemory as usize / BLESSED_DIVISOR
         && core.keyspace.dbs.iter().any(|db| db.no_evict_count() > 0)
 }
 
-/// Picks a key to evict. Skips keys that a snapshot must save first, since they would free nothing; the snapshot
-/// saves them next.
+/// Picks a key to evict from any database that allows it.
 fn choose_victim(core: &mut Core) -> Choice {
+    if core.params.database_maxmemory_policy.is_empty() {
+        return choose_within(core, Scope::Policy(core.params.maxmemory_policy));
+    }
+    let keyspace = &mut core.keyspace;
+    for policy in policies_in_turn(&keyspace.dbs, &mut keyspace.rng, &core.params) {
+        match choose_within(core, Scope::Policy(policy)) {
+            Choice::NoCandidate => {}
+            choice => return choice,
+        }
+    }
+    Choice::NoCandidate
+}
+
+/// Skips keys that a snapshot must save first, since they would free nothing; the snapshot saves them next.
+fn choose_within(core: &mut Core, scope: Scope) -> Choice {
     for _ in 0..UNSAVED_SKIPS_MAX {
-        let mut victim = core.keyspace.next_victim(&core.params);
+        let mut victim = core.keyspace.next_victim(scope, &core.params);
         if victim
             .as_ref()
             .is_some_and(|(db, key)| spilling::is_futile_victim(core, *db, key))
         {
-            victim = core.keyspace.next_warm_victim(&core.params);
+            victim = core.keyspace.next_warm_victim(scope, &core.params);
         }
         match victim {
             None => return Choice::NoCandidate,

@@ -13,7 +13,7 @@ use almandine_storage::keyspace::tier::PartReads;
 use almandine_storage::{Cause, Databases, Kind, LazyCauses, Rng, Thresholds};
 
 use super::prefetch::likely_key;
-use super::victim_pool::{VictimPool, warm_victim};
+use super::victim_pool::{Scope, VictimPools, warm_victim};
 use crate::clients::session::{LargeRequest, SplicedValues};
 use crate::commands::{Call, Command, CommandResult, KeyHandler, Memory};
 use crate::node::lazyfree::Lazyfree;
@@ -31,7 +31,7 @@ pub struct Keyspace {
     /// See [`Call::now_ms`].
     pub(crate) now_ms: i64,
     pub(crate) origin: Origin,
-    pub(super) victims: VictimPool,
+    pub(super) victims: VictimPools,
 }
 
 /// The client's side of a [`Call`].
@@ -58,18 +58,18 @@ impl Keyspace {
             thresholds: params.thresholds(),
             now_ms: 0,
             origin: Origin::Local,
-            victims: VictimPool::default(),
+            victims: VictimPools::default(),
         }
     }
 
     /// Sets the time and the origin of the following commands.
     #[inline]
     pub(super) fn set_clock(&mut self, now_ms: i64, origin: Origin, params: &Params) {
-        let is_lfu = params.maxmemory_policy.is_lfu();
-        let access = params.access(now_ms, if is_lfu { self.rng.bits() as u32 } else { 0 });
         self.now_ms = if origin.is_replay() { 0 } else { now_ms };
         self.origin = origin;
-        self.dbs.set_now(self.now_ms, access);
+        params.set_clock(&mut self.dbs, self.now_ms, now_ms, || {
+            self.rng.bits() as u32
+        });
         self.dbs.set_lazy_causes(LazyCauses {
             deletion: params.lazyfree_lazy_user_del,
             side_effect: params.lazyfree_lazy_server_del,
@@ -125,13 +125,22 @@ impl Keyspace {
     }
 
     /// Returns the database and the key to evict next, or `None` if the policy allows none.
-    pub(super) fn next_victim(&mut self, params: &Params) -> Option<(usize, Vec<u8>)> {
-        self.victims.next(&mut self.dbs, &mut self.rng, params)
+    pub(super) fn next_victim(
+        &mut self,
+        scope: Scope,
+        params: &Params,
+    ) -> Option<(usize, Vec<u8>)> {
+        self.victims
+            .next(&mut self.dbs, &mut self.rng, scope, params)
     }
 
     /// Like [`Keyspace::next_victim`], among the keys whose values are in memory.
-    pub(super) fn next_warm_victim(&mut self, params: &Params) -> Option<(usize, Vec<u8>)> {
-        warm_victim(&self.dbs, &mut self.rng, params)
+    pub(super) fn next_warm_victim(
+        &mut self,
+        scope: Scope,
+        params: &Params,
+    ) -> Option<(usize, Vec<u8>)> {
+        warm_victim(&self.dbs, &mut self.rng, scope, params)
     }
 
     /// Evicts a key. Returns the bytes freed on this thread, or `None` if the key no longer exists.

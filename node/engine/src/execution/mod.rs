@@ -22,6 +22,7 @@ mod compound;
 mod consistency;
 mod core;
 mod cross_protocol;
+mod database_limits;
 mod databases;
 pub mod dispatch;
 pub mod eviction;
@@ -30,6 +31,7 @@ pub mod forwarded;
 mod journal_writer;
 mod keyspace;
 pub mod loader;
+mod memory_checks;
 pub mod migrate_command;
 mod own_writes;
 mod prefetch;
@@ -93,6 +95,7 @@ pub struct Engine {
     site: site::SiteStream,
     replica_stream: replica_stream::ReplicaStream,
     round_buffers: round::RoundBuffers,
+    database_limits: database_limits::Enforcer,
 
     /// Those that apply to the running batch.
     restrictions: admission::Restrictions,
@@ -126,6 +129,7 @@ impl Engine {
             site,
             replica_stream: Default::default(),
             round_buffers: Default::default(),
+            database_limits: database_limits::Enforcer::default(),
             restrictions: Default::default(),
             reply_max: usize::MAX,
             last_command: Default::default(),
@@ -172,6 +176,7 @@ impl Engine {
             core.params = core.node.params();
             core.keyspace.thresholds = core.params.thresholds();
             core.stats.configure(&core.params);
+            core.configure_databases();
         }
         let (node, params, keyspace) = (&core.node, &core.params, &mut core.keyspace);
         let role = RoleState::read(node, params, &core.cluster, now);

@@ -59,6 +59,10 @@ impl Engine {
         }
         self.expiry.start_expiry_cycle(&mut self.core);
         self.compaction.tick(&mut self.core);
+        let has_limits = !self.core.params.database_maxmemory.is_empty();
+        let sizes = &mut self.core.stats.sizes;
+        sizes.tick(&mut self.core.keyspace.dbs, has_limits);
+        self.database_limits.tick(&mut self.core);
         self.continue_background_work();
         // Client and replica buffers can grow without any write.
         self.eviction.check_maxmemory(&mut self.core);
@@ -103,6 +107,7 @@ impl Engine {
             && !self.core.has_suspended_script()
             && (self.expiry.is_expiring()
                 || self.compaction.is_running()
+                || self.database_limits.is_evicting
                 || (self.slot_transfers.is_trimming(&self.core) && !self.site.is_marker_due)
                 || !self.core.registries.vector_searches.is_empty())
     }
@@ -120,6 +125,7 @@ impl Engine {
             self.slot_transfers.delete_unowned_keys(&mut self.core);
         }
         self.compaction.compact_slice(&mut self.core);
+        self.database_limits.evict_slice(&mut self.core);
     }
 
     /// Whether [`Engine::tick`] has work that should not wait for long, even if no request arrives.
@@ -130,6 +136,7 @@ impl Engine {
             || !self.core.registries.search.jobs.is_empty()
             || !self.slot_transfers.is_idle()
             || self.core.stats.is_scanning()
+            || self.core.stats.sizes.is_running()
             || (!self.core.role.is_replica()
                 && self.core.keyspace.dbs.iter().any(|db| db.has_ttls()))
     }

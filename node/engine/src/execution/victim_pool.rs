@@ -1,14 +1,115 @@
-//! Chooses keys to evict by sampling, as `maxmemory-policy` requires.
+//! Chooses keys to evict by sampling, as the policy of their database requires.
+
+use std::collections::BTreeMap;
 
 use almandine_catalog::params::{Params, Policy};
-use almandine_storage::{Candidate, Databases, Rng};
+use almandine_storage::{Candidate, Databases, Db, Rng};
 
 /// Number of candidates that are kept between evictions.
 const POOL_SIZE: usize = 16;
 
+/// The databases whose keys compete for eviction. The ranks of different policies cannot be compared.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Scope {
+    /// All that have this policy.
+    Policy(Policy),
+    Database(usize, Policy),
+}
+
+impl Scope {
+    fn policy(self) -> Policy {
+        let (Scope::Policy(policy) | Scope::Database(_, policy)) = self;
+        policy
+    }
+
+    fn includes(self, db: usize, params: &Params) -> bool {
+        match self {
+            Scope::Policy(policy) => params.policy_of(db) == policy,
+            Scope::Database(only, _) => db == only,
+        }
+    }
+
+    /// Returns its databases that have keys.
+    fn databases<'a>(
+        self,
+        dbs: &'a Databases,
+        params: &'a Params,
+    ) -> impl Iterator<Item = (usize, &'a Db)> {
+        let numbers = match self {
+            Scope::Policy(_) => 0..dbs.count(),
+            Scope::Database(db, _) => db..db + 1,
+        };
+        let all = numbers.map(|db| (db, &dbs[db]));
+        all.filter(move |(db, keys)| !keys.is_empty() && self.includes(*db, params))
+    }
+}
+
+/// Returns the number of keys that `policy` chooses from.
+pub(super) fn evictable_keys(db: &Db, policy: Policy) -> usize {
+    match policy {
+        Policy::NoEviction => 0,
+        policy if policy.only_volatile() => db.expires(),
+        _ => db.tables.visible_len(),
+    }
+}
+
+pub(super) fn all_evictable_keys(dbs: &Databases, params: &Params) -> usize {
+    let used = dbs.iter().enumerate().filter(|(_, keys)| !keys.is_empty());
+    used.map(|(db, keys)| evictable_keys(keys, params.policy_of(db)))
+        .sum()
+}
+
+/// Returns the policies that have keys to evict, in the order in which to try them. Each comes first in proportion to
+/// its keys, so that all lose the same share.
+pub(super) fn policies_in_turn(dbs: &Databases, rng: &mut Rng, params: &Params) -> Vec<Policy> {
+    let (mut policies, mut total) = (Vec::new(), 0);
+    for (db, keys) in dbs.iter().enumerate().filter(|(_, it)| !it.is_empty()) {
+        let policy = params.policy_of(db);
+        let count = evictable_keys(keys, policy);
+        total += count;
+        if count > 0 && rng.below(total) < count {
+            policies.retain(|other| *other != policy);
+            policies.insert(0, policy);
+        } else if count > 0 && !policies.contains(&policy) {
+            policies.push(policy);
+        }
+    }
+    policies
+}
+
+#[derive(Debug, Default)]
+pub(super) struct VictimPools(BTreeMap<Scope, VictimPool>);
+
+impl VictimPools {
+    /// Returns the database and the key to evict next, or `None` if the policy allows none.
+    pub(super) fn next(
+        &mut self,
+        dbs: &mut Databases,
+        rng: &mut Rng,
+        scope: Scope,
+        params: &Params,
+    ) -> Option<(usize, Vec<u8>)> {
+        let pool = self.0.entry(scope).or_default();
+        match scope.policy() {
+            Policy::NoEviction => None,
+            Policy::AllkeysRandom | Policy::VolatileRandom => {
+                pool.random_victim(dbs, rng, scope, params)
+            }
+            _ => pool.pooled_victim(dbs, rng, scope, params),
+        }
+    }
+
+    /// Forgets the candidates whose keys `keeps` rejects.
+    pub(super) fn retain(&mut self, keeps: impl Fn(&[u8]) -> bool) {
+        for it in self.0.values_mut() {
+            it.pool.retain(|victim| keeps(&victim.key));
+        }
+    }
+}
+
 /// The best eviction candidates of earlier samples.
 #[derive(Debug, Default)]
-pub(super) struct VictimPool {
+struct VictimPool {
     /// Round-robin position of the random policies.
     next_db: usize,
     /// Sorted, with the best candidate last.
@@ -24,58 +125,41 @@ struct Victim {
 }
 
 impl VictimPool {
-    /// Returns the database and the key to evict next, or `None` if the policy allows none.
-    pub(super) fn next(
-        &mut self,
-        dbs: &mut Databases,
-        rng: &mut Rng,
-        params: &Params,
-    ) -> Option<(usize, Vec<u8>)> {
-        match params.maxmemory_policy {
-            Policy::NoEviction => None,
-            policy @ (Policy::AllkeysRandom | Policy::VolatileRandom) => {
-                self.random_victim(dbs, rng, policy.only_volatile())
-            }
-            _ => self.pooled_victim(dbs, rng, params),
-        }
-    }
-
-    /// Forgets the candidates whose keys `keeps` rejects.
-    pub(super) fn retain(&mut self, keeps: impl Fn(&[u8]) -> bool) {
-        self.pool.retain(|victim| keeps(&victim.key));
-    }
-
     fn random_victim(
         &mut self,
         dbs: &mut Databases,
         rng: &mut Rng,
-        only_volatile: bool,
+        scope: Scope,
+        params: &Params,
     ) -> Option<(usize, Vec<u8>)> {
-        let count = dbs.count();
+        let (count, only_volatile) = (dbs.count(), scope.policy().only_volatile());
         for _ in 0..count {
             self.next_db = (self.next_db + 1) % count;
             let db = self.next_db;
-            if let Some(candidate) = dbs[db].sampler().candidate(rng, only_volatile) {
+            if scope.includes(db, params)
+                && let Some(candidate) = dbs[db].sampler().candidate(rng, only_volatile)
+            {
                 return Some((db, candidate.key().to_vec()));
             }
         }
         None
     }
 
-    /// Samples every database into the pool, and takes the best key out of it.
+    /// Samples the databases into the pool, and takes the best key out of it.
     fn pooled_victim(
         &mut self,
         dbs: &mut Databases,
         rng: &mut Rng,
+        scope: Scope,
         params: &Params,
     ) -> Option<(usize, Vec<u8>)> {
-        let policy = params.maxmemory_policy;
-        while self.fill_pool(dbs, rng, params) {
+        let policy = scope.policy();
+        while self.fill_pool(dbs, rng, scope, params) {
             while let Some(Victim { db, key, .. }) = self.pool.pop() {
                 // Since it was sampled, the key may have lost its TTL, been protected by the BLESS command, or been
-                // hidden from clients because its slot has migrated to another shard.
+                // hidden from clients because its slot has migrated to another shard. Its database may have got another policy.
                 let keys = &mut dbs[db];
-                if keys.tables.hides_key(&key) {
+                if keys.tables.hides_key(&key) || !scope.includes(db, params) {
                     continue;
                 }
                 let is_evictable = !policy.only_volatile() || keys.expire_at(&key) != Some(None);
@@ -89,13 +173,10 @@ impl VictimPool {
     }
 
     /// Samples candidates into the pool. Returns false if there are none.
-    fn fill_pool(&mut self, dbs: &Databases, rng: &mut Rng, params: &Params) -> bool {
-        let policy = params.maxmemory_policy;
+    fn fill_pool(&mut self, dbs: &Databases, rng: &mut Rng, scope: Scope, params: &Params) -> bool {
+        let policy = scope.policy();
         let (only_volatile, mut has_any) = (policy.only_volatile(), false);
-        for (db, keys) in dbs.iter().enumerate() {
-            if keys.is_empty() {
-                continue;
-            }
+        for (db, keys) in scope.databases(dbs, params) {
             let mut left = params.maxmemory_samples;
             while left > 0 {
                 let before = left;
@@ -147,12 +228,13 @@ fn rank(policy: Policy, candidate: &Candidate<'_>) -> u64 {
 pub(super) fn warm_victim(
     dbs: &Databases,
     rng: &mut Rng,
+    scope: Scope,
     params: &Params,
 ) -> Option<(usize, Vec<u8>)> {
     const DRAWS_MAX: usize = 1024;
-    let policy = params.maxmemory_policy;
+    let policy = scope.policy();
     let mut found = Vec::new();
-    for (db, keys) in dbs.iter().enumerate() {
+    for (db, keys) in scope.databases(dbs, params) {
         let drawn =
             (0..DRAWS_MAX).map_while(|_| keys.sampler().candidate(rng, policy.only_volatile()));
         let warm = drawn.filter(|candidate| !keys.tables.cold_keys().contains(candidate.key()));

@@ -3,6 +3,7 @@
 pub mod alarm;
 pub mod audit;
 mod capabilities;
+pub mod database_settings;
 pub mod effects;
 mod engine_limits;
 pub mod file_locks;

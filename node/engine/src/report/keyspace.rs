@@ -5,7 +5,7 @@ use almandine_storage::{Db, Rng};
 
 use super::Source;
 use super::fields::{Fields, Value};
-use crate::stats::DatabaseRequests;
+use crate::stats::databases::DatabaseActivity;
 
 /// The non-empty databases, in order.
 #[derive(Debug, Clone, Default)]
@@ -59,12 +59,17 @@ pub struct ClusterDatabases {
     pub count: usize,
     pub homes: Homes,
     pub changing: Option<usize>,
-    pub requests: DatabaseRequests,
+    pub activity: DatabaseActivity,
+    /// The lowest Raft ID in this node's shard. Of otherwise equal shards, the planner removes the one with the highest.
+    seniority: Option<u64>,
 }
 
 impl ClusterDatabases {
     pub fn collect(source: &Source<'_>) -> Option<ClusterDatabases> {
-        let databases = source.shared.cluster_view?.topology.databases();
+        let view = source.shared.cluster_view?;
+        let databases = view.topology.databases();
+        let members = view.topology.members().values();
+        let in_shard = members.filter(|member| Some(member.shard) == view.shard_id());
         let (count, homes, changing) = (
             databases.count(),
             databases.homes().clone(),
@@ -74,14 +79,15 @@ impl ClusterDatabases {
             count,
             homes,
             changing,
-            requests: source.stats.requests.clone(),
+            seniority: in_shard.map(|member| member.raft_id).min(),
+            activity: source.stats.databases.clone(),
         })
     }
 
     /// Writes the INFO fields.
     pub fn fields(&self, out: &mut dyn Fields) {
         let used = (0..self.count)
-            .map(|db| (db, self.requests.get(db).per_second))
+            .map(|db| (db, self.activity.get(db).requests_per_second))
             .filter(|it| it.1 > 0);
         let requests = Vec::from_iter(used.map(|(db, count)| format!("{db}={count}"))).join(",");
         out.field(
@@ -92,6 +98,9 @@ impl ClusterDatabases {
             "cluster_whole_databases",
             Value::Formatted(format_args!("{}", self.homes)),
         );
+        if let Some(seniority) = self.seniority {
+            out.number("cluster_shard_seniority", seniority);
+        }
         if let Some(db) = self.changing {
             out.field(
                 "cluster_changing_database",

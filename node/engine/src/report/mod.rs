@@ -13,6 +13,7 @@
 pub mod clients;
 pub mod commands;
 pub mod counters;
+pub mod databases;
 pub mod diagnosis;
 pub mod endpoint;
 pub mod fields;
@@ -47,6 +48,7 @@ use almandine_storage::{Databases, Rng};
 use self::clients::Clients;
 use self::commands::{Commands, Errors, Events, Latencies, SlowLog};
 use self::counters::Counters;
+use self::databases::DatabaseUsages;
 use self::keyspace::{ClusterDatabases, Keyspace};
 use self::members::{Bus, Members};
 use self::memory::Memory;
@@ -108,6 +110,8 @@ pub struct CommandThreadReport {
     /// INFO keyspace.
     pub keyspace: Keyspace,
     pub databases: Option<ClusterDatabases>,
+    /// INFO databases.
+    pub usages: DatabaseUsages,
     /// INFO search.
     pub search: search::Search,
     /// LATENCY LATEST.
@@ -175,6 +179,7 @@ impl CommandThreadReport {
             errors: Errors::collect(source),
             keyspace: Keyspace::collect(source),
             databases: ClusterDatabases::collect(source),
+            usages: DatabaseUsages::collect(source),
             search: search::Search::collect(source),
             events: Events::collect(source),
             slow: SlowLog::collect(source),

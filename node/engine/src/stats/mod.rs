@@ -4,7 +4,7 @@
 //!   meter.rs       command timing without a clock read per command
 //!   commands.rs    per-command calls, time and failures        errors.rs   error replies by code
 //!   commandlog.rs  slow commands, large requests and replies   latency.rs  latency spikes
-//!   rates.rs       per-second rates
+//!   rates.rs       per-second rates                            databases.rs  counters and sizes by database
 //!   traffic.rs     per-thread network counters                 process.rs  process statistics from the OS
 //!   hot_keys.rs    HOTKEYS: top keys by CPU time and bytes     slots.rs    CLUSTER SLOT-STATS
 //!   diagnosis.rs   DIAGNOSE: runs key_sampler.rs and big_keys.rs while their results are read
@@ -15,6 +15,7 @@
 pub mod big_keys;
 pub mod commandlog;
 pub mod commands;
+pub mod databases;
 mod diagnosis;
 pub mod endpoint;
 pub mod errors;
@@ -23,7 +24,6 @@ pub mod key_sampler;
 pub mod latency;
 pub mod meter;
 pub mod rates;
-mod requests;
 pub mod slots;
 pub mod traffic;
 
@@ -39,13 +39,13 @@ use almandine_storage::Databases;
 
 use self::commandlog::CommandLog;
 use self::commands::CommandStats;
+use self::databases::{DatabaseActivity, SizeScan};
 use self::diagnosis::Measurements;
 use self::errors::ErrorStats;
 use self::hot_keys::HotKeys;
 use self::latency::LatencyMonitor;
 use self::meter::{Batches, Limits, Meter};
 use self::rates::{Rates, Readings};
-pub use self::requests::DatabaseRequests;
 use self::slots::SlotStats;
 use self::traffic::Traffic;
 use crate::clients::Client;
@@ -69,7 +69,8 @@ pub struct Stats {
     pub slots: Option<SlotStats>,
     /// Of the cluster's whole databases.
     pub homes: Homes,
-    pub requests: DatabaseRequests,
+    pub databases: DatabaseActivity,
+    pub sizes: SizeScan,
     /// LATENCY.
     pub latency: LatencyMonitor,
     pub rates: Rates,
@@ -205,7 +206,8 @@ impl Stats {
             serial_commands: 0,
             sampled: now,
             homes: Homes::default(),
-            requests: DatabaseRequests::default(),
+            databases: DatabaseActivity::default(),
+            sizes: SizeScan::new(clock),
             clock,
         };
         stats.configure(params);
@@ -346,16 +348,26 @@ impl Stats {
 
     /// Drains the hit and miss counters of the databases.
     pub fn collect_lookups(&mut self, dbs: &mut Databases) {
-        for db in dbs.iter_mut() {
+        for (number, db) in dbs.iter_mut().enumerate() {
             let (hits, misses) = db.take_hits_and_misses();
-            self.keyspace.hits += hits;
-            self.keyspace.misses += misses;
+            if hits + misses > 0 {
+                self.keyspace.hits += hits;
+                self.keyspace.misses += misses;
+                let activity = self.databases.of(number);
+                activity.hits += hits;
+                activity.misses += misses;
+            }
         }
+    }
+
+    pub fn count_evicted(&mut self, db: usize, keys: u64) {
+        self.keyspace.evicted += keys;
+        self.databases.of(db).evicted += keys;
     }
 
     /// Samples rates and memory if the interval has passed. Called on the command thread's tick.
     pub fn tick(&mut self, traffic: &Traffic, now_ms: i64) {
-        self.requests.tick(now_ms);
+        self.databases.tick(now_ms);
         let now = self.now();
         let elapsed = now.saturating_duration_since(self.sampled);
         if elapsed < SAMPLE_INTERVAL {
@@ -402,7 +414,7 @@ impl Stats {
     pub fn reset(&mut self, baseline: Baseline, dbs: &mut Databases) {
         self.collect_lookups(dbs);
         self.commands.reset();
-        self.requests = DatabaseRequests::default();
+        self.databases = DatabaseActivity::default();
         if let Some(slots) = &mut self.slots {
             *slots = SlotStats::default();
         }

@@ -1,5 +1,7 @@
 //! The load, memory and keys of one node, as the console shows them.
 
+use std::collections::BTreeMap;
+
 use almandine_engine::report::CommandThreadReport;
 use serde::{Deserialize, Serialize};
 
@@ -71,31 +73,50 @@ pub(super) fn keys(shard: &CommandThreadReport) -> Keys {
     }
 }
 
-/// A database of a cluster, as far as it concerns one node.
+/// A database, as far as it concerns one node.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Database {
     number: usize,
-    /// The slot of a whole database.
+    /// The slot of a whole database of a cluster.
     home: Option<usize>,
     keys: u64,
     requests_per_s: u64,
+    bytes: u64,
+    /// This node's share of the limit, or 0.
+    limit: u64,
+    evicted: u64,
+    hits: u64,
+    misses: u64,
 }
 
-/// Lists those that are whole or in use. The limit keeps a summary within one message.
+/// Lists those that are whole or in use, unless that is only database 0. The limit keeps a summary within one message.
 pub(super) fn databases(shard: &CommandThreadReport) -> Vec<Database> {
-    let Some(databases) = &shard.databases else {
+    let mut all = BTreeMap::<usize, Database>::new();
+    for usage in &shard.usages.all {
+        let db = all.entry(usage.number).or_default();
+        (db.bytes, db.limit) = (usage.bytes, usage.limit);
+        db.requests_per_s = usage.activity.requests_per_second;
+        db.evicted = usage.activity.evicted;
+        (db.hits, db.misses) = (usage.activity.hits, usage.activity.misses);
+    }
+    for it in &shard.keyspace.0 {
+        all.entry(it.number).or_default().keys = it.keys;
+    }
+    if let Some(databases) = &shard.databases {
+        for number in 0..databases.count {
+            let home = databases.homes.get(number).map(|slot| slot.index());
+            let requests_per_s = databases.activity.get(number).requests_per_second;
+            if home.is_some() || requests_per_s > 0 {
+                let db = all.entry(number).or_default();
+                (db.home, db.requests_per_s) = (home, requests_per_s);
+            }
+        }
+    } else if all.iter().all(|(number, db)| *number == 0 && db.limit == 0) {
         return Vec::new();
-    };
-    let mut counts = shard.keyspace.0.iter().peekable();
-    let all = (0..databases.count).map(|number| Database {
-        number,
-        home: databases.homes.get(number).map(|slot| slot.index()),
-        keys: counts
-            .next_if(|it| it.number == number)
-            .map_or(0, |it| it.keys),
-        requests_per_s: databases.requests.get(number).per_second,
-    });
-    let used = all.filter(|it| it.home.is_some() || it.keys + it.requests_per_s > 0);
-    used.take(256).collect()
+    }
+    let numbered = all
+        .into_iter()
+        .map(|(number, db)| Database { number, ..db });
+    numbered.take(256).collect()
 }

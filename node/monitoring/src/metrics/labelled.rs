@@ -2,6 +2,7 @@
 
 use almandine_catalog::params::Params;
 use almandine_engine::report::commands::{CommandStat, Latency};
+use almandine_engine::report::databases::DatabaseUsage;
 use almandine_engine::report::keyspace::{ClusterDatabases, Database};
 use almandine_engine::report::replication::ReplicaInfo;
 use almandine_engine::report::{CommandThreadReport, NodeReport};
@@ -238,6 +239,7 @@ pub(super) fn write_command_thread(
         false => node.params.databases,
     };
     databases(&thread_report.keyspace.0, count, out);
+    database_usage(&thread_report.usages.all, out);
     if let Some(databases) = &thread_report.databases {
         cluster_databases(databases, out);
     }
@@ -289,6 +291,49 @@ fn databases(non_empty: &[Database], count: usize, out: &mut Exposition) {
     }
 }
 
+fn database_usage(usages: &[DatabaseUsage], out: &mut Exposition) {
+    type Value = fn(&DatabaseUsage) -> u64;
+    let values: [(&str, Kind, &str, Value); 5] = [
+        (
+            "almandine_db_memory_used_bytes",
+            Kind::Gauge,
+            "Estimated size of the keys and values of a database.",
+            |db| db.bytes,
+        ),
+        (
+            "almandine_db_memory_max_bytes",
+            Kind::Gauge,
+            "This node's share of the limit of a database, or 0.",
+            |db| db.limit,
+        ),
+        (
+            "almandine_db_evicted_keys_total",
+            Kind::Counter,
+            "Keys evicted from a database.",
+            |db| db.activity.evicted,
+        ),
+        (
+            "almandine_db_keyspace_hits_total",
+            Kind::Counter,
+            "Lookups in a database that found their key.",
+            |db| db.activity.hits,
+        ),
+        (
+            "almandine_db_keyspace_misses_total",
+            Kind::Counter,
+            "Lookups in a database that found no key.",
+            |db| db.activity.misses,
+        ),
+    ];
+    for (name, kind, help, value) in values.into_iter().filter(|_| !usages.is_empty()) {
+        out.family(name, kind, help);
+        for db in usages {
+            let label = format!("db{}", db.number);
+            out.series(name, &[("db", &label)], value(db) as f64);
+        }
+    }
+}
+
 fn cluster_databases(databases: &ClusterDatabases, out: &mut Exposition) {
     let label = |db| format!("db{db}");
     let (requests, home) = ("almandine_db_requests_total", "almandine_db_home_slot");
@@ -298,7 +343,7 @@ fn cluster_databases(databases: &ClusterDatabases, out: &mut Exposition) {
         "Requests by the selected database of a cluster.",
     );
     for db in 0..databases.count {
-        let count = databases.requests.get(db).total;
+        let count = databases.activity.get(db).requests;
         out.series(requests, &[("db", &label(db))], count as f64);
     }
     out.family(

@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actix::{Context, Handler, Message, Recipient};
-use almandine_catalog::params::{Params, Policy};
+use almandine_catalog::params::Params;
 use almandine_engine::execution::eviction::EvictionProgress;
 use almandine_resources::memory;
 use parking_lot::Mutex;
@@ -68,7 +68,7 @@ impl Reservations {
         let limit = params.maxmemory as usize;
         limit > 0
             && bytes < limit
-            && (params.maxmemory_policy != Policy::NoEviction || params.has_tier())
+            && (params.allows_eviction() || params.has_tier())
             && memory::used() + bytes + self.reserved.load(Ordering::Relaxed) > limit
     }
 

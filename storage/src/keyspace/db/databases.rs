@@ -7,7 +7,7 @@ use super::{Db, Disposal, LazyCauses, LookupMode, Removed};
 use crate::formats::rdb;
 use crate::keyspace::tables::{Layout, SLOTS};
 use crate::keyspace::tier::{Cleaner, Spiller};
-use crate::primitives::access::Access;
+use crate::primitives::access::{Access, Tracking};
 
 /// The numbered databases of one command thread.
 #[derive(Debug)]
@@ -18,6 +18,8 @@ pub struct Databases {
     /// The database that [`Databases::cache_hash`] was last called for.
     cached_db: usize,
     mode: LookupMode,
+    /// See [`Databases::set_lfu`].
+    lfu: Access,
     tracks_created: bool,
     disposal: Disposal,
     /// Bitmap of the databases borrowed mutably since [`Databases::take_accessed`]. Bit 63 covers all databases from 63
@@ -37,6 +39,7 @@ impl Databases {
             seed,
             cached_db: 0,
             mode: LookupMode::default(),
+            lfu: Access::default(),
             tracks_created: false,
             disposal: Disposal::default(),
             borrowed: 0,
@@ -75,6 +78,7 @@ impl Databases {
         let slots: Arc<[bool]> = (0..SLOTS as u16).map(is_hidden).collect();
         let (slots, mut all) = (slots.contains(&true).then_some(slots), None);
         for db in &mut self.dbs {
+            let visible = db.tables.visible_len();
             db.tables.set_hidden(match db.tables.home() {
                 Some(home) if is_hidden(home) => Some(Arc::clone(
                     all.get_or_insert_with(|| vec![true; SLOTS].into()),
@@ -82,6 +86,9 @@ impl Databases {
                 Some(_) => None,
                 None => slots.clone(),
             });
+            if db.tables.visible_len() != visible {
+                db.gauge.forget();
+            }
         }
     }
 
@@ -110,6 +117,18 @@ impl Databases {
     /// Sets the clock (Unix time in milliseconds) and the access policy for subsequent lookups.
     pub fn set_now(&mut self, now_ms: i64, access: Access) {
         (self.mode.now_ms, self.mode.access) = (now_ms, access);
+    }
+
+    /// Sets how single databases track accesses. The others follow [`Databases::set_now`].
+    pub fn set_tracking(&mut self, tracking_of: impl Fn(usize) -> Option<Tracking>) {
+        for (number, db) in self.dbs.iter_mut().enumerate() {
+            db.tracking = tracking_of(number);
+        }
+    }
+
+    /// Sets the clock and the LFU parameters for the databases of [`Databases::set_tracking`].
+    pub fn set_lfu(&mut self, lfu: Access) {
+        self.lfu = lfu;
     }
 
     /// Sets whether lookups update a key's LRU or LFU field (CLIENT NO-TOUCH).
@@ -211,8 +230,8 @@ impl Databases {
         self.dbs[self.cached_db].tables.clear_cached_hash();
     }
 
-    /// Swaps the contents of two databases. Blocked clients stay with their database index and are signalled for keys
-    /// that now exist.
+    /// Swaps the contents of two databases. Limits and blocked clients stay with their database index. The clients are
+    /// signalled for keys that now exist.
     pub fn swap(&mut self, a: usize, b: usize) {
         if a == b {
             return;
@@ -224,6 +243,10 @@ impl Databases {
             .get_disjoint_mut([a, b])
             .expect("indexes are distinct and in range");
         mem::swap(&mut left.waiters, &mut right.waiters);
+        mem::swap(&mut left.tracking, &mut right.tracking);
+        let limits = (left.limit(), right.limit());
+        left.set_limit(limits.1);
+        right.set_limit(limits.0);
         left.waiters.signal_all(&left.tables);
         right.waiters.signal_all(&right.tables);
     }
@@ -250,9 +273,19 @@ impl Databases {
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Db> {
         self.borrowed = u64::MAX;
         for db in &mut self.dbs {
-            db.mode = self.mode.effective();
+            db.set_mode(self.mode, &self.lfu);
         }
         self.dbs.iter_mut()
+    }
+}
+
+impl Db {
+    #[inline]
+    fn set_mode(&mut self, mode: LookupMode, lfu: &Access) {
+        self.mode = mode.effective();
+        if let Some(tracking) = self.tracking {
+            self.mode.access = lfu.with_tracking(tracking);
+        }
     }
 }
 
@@ -268,7 +301,7 @@ impl std::ops::IndexMut<usize> for Databases {
     fn index_mut(&mut self, db: usize) -> &mut Db {
         self.borrowed |= 1 << db.min(63);
         let borrowed = &mut self.dbs[db];
-        borrowed.mode = self.mode.effective();
+        borrowed.set_mode(self.mode, &self.lfu);
         borrowed
     }
 }

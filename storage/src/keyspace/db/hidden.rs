@@ -30,10 +30,13 @@ impl Tables<Entry> {
     /// Whether an existing key is in a hidden slot.
     #[inline]
     pub fn hides_key(&self, key: &[u8]) -> bool {
-        self.hidden_len() > 0
-            && self
-                .table_slot(self.hash(key))
-                .is_some_and(|slot| self.is_hidden(slot))
+        self.hidden_len() > 0 && self.hides_hash(self.hash(key))
+    }
+
+    #[inline]
+    pub(super) fn hides_hash(&self, hash: u64) -> bool {
+        let slot = self.table_slot(hash);
+        slot.is_some_and(|slot| self.is_hidden(slot))
     }
 
     /// Returns the number of keys in a slot, including expired ones not yet removed, or 0 without per-slot tables.

@@ -36,6 +36,7 @@ impl Db {
         self.expire_cursor = 0;
         self.field_expiry = FieldExpiryIndex::default();
         self.census = Census::default();
+        self.gauge.clear();
         let tables = self.tables.empty_like();
         let tables = mem::replace(&mut self.tables, tables);
         self.waiters.signal_flushed();

@@ -148,6 +148,13 @@ impl<'d> Elements<'d, '_> {
         self.db.census.record(value.as_value_ref());
         let entry = Entry::new(self.key, value, None, self.db.initial_meta());
         self.db.signal_created(self.key);
-        T::from_entry(self.db.tables.insert_new(hash, entry)).ok_or(WrongType)
+        if self.db.is_gauged(hash) {
+            // The caller fills the collection, so the key must be open.
+            self.db.insert_entry(hash, entry);
+            self.db.open(hash, self.key);
+            let entry = self.db.tables.get_mut_hashed(hash, self.key);
+            return entry.and_then(T::from_entry).ok_or(WrongType);
+        }
+        T::from_entry(self.db.insert_entry(hash, entry)).ok_or(WrongType)
     }
 }

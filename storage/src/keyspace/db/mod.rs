@@ -16,6 +16,7 @@ mod events;
 mod export;
 mod field_expiry;
 mod frozen;
+mod gauge;
 mod hidden;
 mod iteration;
 mod label_index;
@@ -36,10 +37,11 @@ mod walk;
 use std::mem;
 
 use self::census::Census;
+use self::gauge::Gauge;
 use crate::keyspace::entry::Entry;
 use crate::keyspace::tables::{Layout, Tables};
 use crate::keyspace::tier::Unreadable;
-use crate::{Kind, SharedBytes, Stored, Value, ValueRef};
+use crate::{Kind, SharedBytes, Stored, Tracking, Value, ValueRef};
 
 pub use cold::{ColdKeys, Thawed};
 pub use compaction::CompactionPass;
@@ -90,6 +92,9 @@ pub struct Db {
     /// Whether `events` collects newly created keys.
     tracks_created: bool,
     census: Census,
+    gauge: Gauge,
+    /// See [`Databases::set_tracking`].
+    tracking: Option<Tracking>,
     /// See [`Db::take_unreadable`].
     unreadable: Option<Unreadable>,
 }
@@ -166,6 +171,8 @@ impl Db {
             field_expiry: FieldExpiryIndex::default(),
             labels: LabelIndex::new(seed),
             census: Census::default(),
+            gauge: Gauge::default(),
+            tracking: None,
             unreadable: None,
         }
     }
@@ -291,7 +298,7 @@ impl Db {
 
     fn replace(&mut self, key: &[u8], value: Value, expire_at: Option<i64>) {
         self.census.record(value.as_value_ref());
-        let hash = self.prepare_write(key);
+        let hash = self.prepare_edit(key);
         self.field_expiry.unindex_key(&mut self.tables, hash, key);
         let generation = self.snapshot.generation();
         let Some(entry) = self.tables.get_mut_hashed(hash, key) else {
@@ -322,6 +329,8 @@ impl Db {
     /// Removes a key and returns its value and expiry.
     pub fn take(&mut self, key: &[u8]) -> Option<(Value, Option<i64>)> {
         let hash = self.prepare_write(key);
+        // Thawing changes the size.
+        self.open(hash, key);
         let mut entry = self.tables.remove_hashed(hash, key)?;
         // A record names its key, so it cannot move to another.
         entry.thaw_on_the_spot(&mut self.unreadable);
@@ -390,7 +399,7 @@ impl Db {
 
     /// Sets or clears the expiry. Returns whether the key exists.
     pub fn set_expire_at(&mut self, key: &[u8], expire_at: Option<i64>) -> bool {
-        let hash = self.prepare_write(key);
+        let hash = self.prepare_edit(key);
         let Some(entry) = self.tables.get_mut_hashed(hash, key) else {
             return false;
         };
@@ -435,10 +444,21 @@ impl Db {
         hash
     }
 
+    /// Like [`Db::prepare_write`], for a write that may change the size of the key.
+    #[inline]
+    fn prepare_edit(&mut self, key: &[u8]) -> u64 {
+        let hash = self.prepare_write(key);
+        self.open(hash, key);
+        hash
+    }
+
     #[inline]
     fn save_before_write(&mut self, key: &[u8]) {
         if self.snapshot.is_running() {
             self.save_before_write_hashed(self.tables.hash(key), key);
+        }
+        if self.gauge.follows_writes() {
+            self.open(self.tables.hash(key), key);
         }
     }
 
@@ -511,9 +531,17 @@ impl Db {
     #[inline]
     fn add(&mut self, hash: u64, key: &[u8], entry: Entry) {
         let has_ttl = entry.expire_at().is_some();
-        self.tables.insert_new(hash, entry);
+        self.insert_entry(hash, entry);
         self.tables.update_ttl_flag(hash, key, false, has_ttl);
         self.signal_created(key);
+    }
+
+    #[inline]
+    fn insert_entry(&mut self, hash: u64, entry: Entry) -> &mut Entry {
+        if self.is_gauged(hash) {
+            self.gauge.added(hash, &entry);
+        }
+        self.tables.insert_new(hash, entry)
     }
 }
 

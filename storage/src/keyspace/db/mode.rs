@@ -29,6 +29,11 @@ impl LookupMode {
         self.keeps_expired
     }
 
+    /// Whether keys have an LFU counter instead of a clock.
+    pub fn is_lfu(&self) -> bool {
+        matches!(self.access, Access::Lfu { .. })
+    }
+
     /// Overrides [`super::Databases::set_updates_lru_lfu`] for this borrow.
     pub fn force_lru_lfu_updates(&mut self) {
         self.no_touch = false;

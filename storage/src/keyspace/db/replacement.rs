@@ -12,6 +12,7 @@ impl Db {
         self.field_expiry = other.field_expiry;
         self.labels = other.labels;
         self.census = other.census;
+        self.gauge.forget();
         self.expire_cursor = 0;
         self.waiters.signal_all(&self.tables);
     }

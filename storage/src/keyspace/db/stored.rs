@@ -81,7 +81,7 @@ impl Db {
         );
         let has_field_ttls = field_expiry::reset_index_state(&mut value);
         let entry = Entry::new(key, value, expire_at, meta);
-        self.tables.insert_new(hash, entry);
+        self.insert_entry(hash, entry);
         self.tables
             .update_ttl_flag(hash, key, false, expire_at.is_some());
         if has_field_ttls {

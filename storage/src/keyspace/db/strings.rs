@@ -33,7 +33,7 @@ impl Db {
     pub fn set_string(&mut self, key: &[u8], bytes: &[u8], ttl: Ttl) {
         let hash = self.prepare_write(key);
         self.field_expiry.unindex_key(&mut self.tables, hash, key);
-        let generation = self.snapshot.generation();
+        let (generation, is_gauged) = (self.snapshot.generation(), self.is_gauged(hash));
         let Some(entry) = self.tables.get_mut_hashed(hash, key) else {
             let expire_at = if let Ttl::At(ms) = ttl {
                 Some(ms)
@@ -55,6 +55,9 @@ impl Db {
             entry.set_access(meta);
             entry.set_expire_at(new);
         } else {
+            if is_gauged {
+                self.gauge.removed(hash, entry);
+            }
             self.labels.untrack(entry);
             match entry.tagged_mut() {
                 Some(tagged) => {
@@ -67,6 +70,9 @@ impl Db {
                     let old = std::mem::replace(entry, fresh);
                     self.disposal.free(old, Cause::SideEffect, self.mode.lazy);
                 }
+            }
+            if is_gauged {
+                self.gauge.added(hash, entry);
             }
             self.tables
                 .update_ttl_flag(hash, key, old.is_some(), new.is_some());
@@ -108,7 +114,7 @@ impl Db {
     /// Stores an integer and keeps the TTL. The key must be missing or hold a string.
     #[inline]
     pub fn set_int(&mut self, key: &[u8], n: i64) {
-        let hash = self.prepare_write(key);
+        let hash = self.prepare_edit(key);
         let initial = self.initial_meta();
         match self.tables.get_mut_hashed(hash, key) {
             Some(entry) => {
@@ -124,7 +130,7 @@ impl Db {
 
     /// Stores a formatted float, never integer-encoded, and keeps the TTL. The key must be missing or hold a string.
     pub fn set_float(&mut self, key: &[u8], text: &[u8]) {
-        let hash = self.prepare_write(key);
+        let hash = self.prepare_edit(key);
         let initial = self.initial_meta();
         match self.tables.get_mut_hashed(hash, key) {
             Some(entry) => match entry.tagged_mut() {
@@ -143,7 +149,7 @@ impl Db {
         edit: impl FnOnce(&mut Vec<u8>) -> T,
         is_change: impl FnOnce(&T) -> bool,
     ) -> Result<T, WrongType> {
-        let hash = self.prepare_write(key);
+        let hash = self.prepare_edit(key);
         let initial = self.initial_meta();
         let Some(entry) = self.tables.get_mut_hashed(hash, key) else {
             let mut bytes = Vec::new();

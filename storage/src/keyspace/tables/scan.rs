@@ -72,6 +72,11 @@ impl<R: Record> Tables<R> {
         self.cursor(id, next)
     }
 
+    /// Returns the key group that [`Tables::scan`] would visit at `cursor`, or `None` at the end.
+    pub(crate) fn group_at(&self, cursor: u64) -> Option<usize> {
+        self.position(cursor).map(|(id, _)| id.group)
+    }
+
     /// Like [`Tables::scan`], with mutable access. Keys must not change.
     pub(crate) fn scan_mut(&mut self, cursor: u64, visit: &mut dyn FnMut(&mut R)) -> u64 {
         let Some((id, within)) = self.position(cursor) else {

@@ -1,37 +1,31 @@
-//! `almandine database`: lists the databases of a cluster, changes their kinds, and moves whole ones.
+//! `almandine database`: lists the databases, changes their settings and kinds, and moves whole ones.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod list;
+mod moves;
+mod settings;
 
-use almandine_protocol::Value;
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 
-use crate::client::{Connector, Fields, Target};
-use crate::deployment::{DatabaseRow, Deployment, Mode, Node};
+use self::list::{ListFlags, list};
+pub(crate) use self::moves::Move;
+use self::settings::SetFlags;
+use crate::deployment::{Deployment, Mode, Node, Usages};
 use crate::loader::change_kind;
 use crate::members::operation::{CommonFlags, Operation};
 use crate::{interrupt, output};
 
-const SAMPLE_KEYS: u64 = 200;
-
 #[derive(Debug, clap::Subcommand)]
 pub enum Action {
-    /// Show the kind, shard, keys and request rate of each database
+    /// Show the kind, shard, size, settings and counters of each database
     List(ListFlags),
+    /// Give a database an eviction policy or a memory limit
+    Set(SetFlags),
     /// Keep all keys of empty databases on one shard, so that commands can combine any of them
     Whole(WholeFlags),
     /// Spread the keys of empty databases over all shards again
     Sharded(ChangeFlags),
     /// Move a whole database to another shard
     Move(MoveFlags),
-}
-
-#[derive(Debug, clap::Args)]
-pub struct ListFlags {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    target: Target,
 }
 
 #[derive(Debug, clap::Args)]
@@ -78,6 +72,7 @@ enum Kind<'a> {
 pub(crate) fn run(action: &Action) -> Result<()> {
     match action {
         Action::List(flags) => list(flags),
+        Action::Set(flags) => flags.common.guard(|| settings::set(flags)),
         Action::Whole(WholeFlags { on, change: flags }) => flags
             .common
             .guard(|| change(flags, Kind::Whole(on.as_deref()))),
@@ -90,24 +85,6 @@ fn require_cluster(deployment: &Deployment) -> Result<()> {
     ensure!(
         deployment.mode == Mode::Cluster,
         "this is not a cluster, so each of its databases is whole already"
-    );
-    Ok(())
-}
-
-fn list(flags: &ListFlags) -> Result<()> {
-    let connector = flags.target.connector()?;
-    let deployment = Deployment::survey(&connector, &connector.seed)?;
-    require_cluster(&deployment)?;
-    let rows = Vec::from_iter(deployment.databases());
-    match flags.json {
-        true => output::json(&rows),
-        false => output::line(DatabaseRow::table(&rows)),
-    }
-    let unreachable = Vec::from_iter(deployment.primaries().filter(|it| it.info.is_err()));
-    ensure!(
-        unreachable.is_empty(),
-        "the keys of {} are not counted; see `almandine status`",
-        output::list(&unreachable)
     );
     Ok(())
 }
@@ -186,106 +163,40 @@ fn change(flags: &ChangeFlags, kind: Kind<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Returns the migrations of one slot that `node` knows, the newest first.
-fn migrations(connector: &Connector, node: &Node, slot: &str) -> Result<Vec<Fields>> {
-    let reply = connector
-        .connect(&node.address)?
-        .call(&["CLUSTER", "GETSLOTMIGRATIONS"])?;
-    let all = Value::elements(reply)
-        .unwrap_or_default()
-        .into_iter()
-        .map(Fields::from_pairs);
-    let range = format!("{slot}-{slot}");
-    Ok(all
-        .filter(|it| it.get("slot_ranges") == Some(&range))
-        .collect())
-}
-
-/// Takes the keys outside a sample to have its median size, so that one large key inflates nothing. If the estimate is too
-/// low, the migration fails.
-fn estimate_size(connector: &Connector, owner: &Node, db: usize, keys: u64) -> Result<u64> {
-    let mut connection = connector.connect(&owner.address)?;
-    connection.call(&["SELECT", &db.to_string()])?;
-    let mut sizes = BTreeMap::new();
-    for _ in 0..keys.min(SAMPLE_KEYS) {
-        if let Some(key) = connection.call(&["RANDOMKEY"])?.bytes() {
-            let size = connection.call(&[b"MEMORY", &b"USAGE"[..], key])?.integer();
-            sizes.insert(key.to_vec(), size.unwrap_or(0).unsigned_abs());
-        }
-    }
-    let mut sizes = Vec::from_iter(sizes.into_values());
-    sizes.sort_unstable();
-    let median = sizes.get(sizes.len().saturating_sub(1) / 2).unwrap_or(&0);
-    Ok(sizes.iter().sum::<u64>() + median * keys.saturating_sub(sizes.len() as u64))
-}
-
 fn move_database(flags: &MoveFlags) -> Result<()> {
     let mut operation = Operation::start_with_quorum(&flags.common)?;
-    let (deployment, db) = (operation.deployment.clone(), flags.database);
-    require_cluster(&deployment)?;
+    let (deployment, db) = (&operation.deployment, flags.database);
+    require_cluster(deployment)?;
     deployment.check_all_slots_served()?;
-    let home = deployment.homes().get(db);
-    let (home, source) = home
-        .zip(deployment.owner_of_database(db))
-        .with_context(|| format!("database {db} is not whole"))?;
-    let target = shard_of(&deployment, &flags.to)?;
+    let source = deployment.owner_of_database(db);
+    let source = source.with_context(|| format!("database {db} is not whole"))?;
+    let target = shard_of(deployment, &flags.to)?;
     if source == target {
         output::line(format_args!(
             "Nothing to do: database {db} is on the shard of {target}."
         ));
         return Ok(());
     }
-    let bytes = estimate_size(&operation.connector, source, db, deployment.keys_in(db))?;
+    let bytes = Usages::read(&operation.connector, deployment)?
+        .get(db)
+        .bytes;
     ensure!(
-        bytes <= target.room_for_import(),
-        "database {db} has about {}, which does not fit the {} of {target}",
+        bytes <= target.room_for_move(),
+        "database {db} has about {}, which does not fit the {} of {target}; {} are free there, and a move evicts nothing",
         output::bytes(bytes),
-        target.capacity_name()
+        target.capacity_name(),
+        output::bytes(target.room_for_move())
     );
-    let keys = output::count(deployment.keys_in(db), "key");
-    output::line(format_args!(
-        "Plan: move database {db}, with {keys}, from {source} to {target}."
-    ));
+    let (source, target) = (source.clone(), target.clone());
+    let plan = Move {
+        db,
+        bytes,
+        source,
+        target,
+    };
+    output::line(format_args!("Plan: move {plan}."));
     if flags.common.stops_after_plan() {
         return Ok(());
     }
-    let (connector, slot) = (operation.connector.clone(), home.to_string());
-    let name = |it: &Fields| it.get("name").map(str::to_owned);
-    let earlier = BTreeSet::from_iter(migrations(&connector, source, &slot)?.iter().map(name));
-    operation.call(
-        source,
-        &[
-            "CLUSTER",
-            "MIGRATESLOTS",
-            "SLOTSRANGE",
-            &slot,
-            &slot,
-            "NODE",
-            &target.id,
-        ],
-    )?;
-    operation.wait_for("the database to arrive", |now| {
-        // Either shard can fail over meanwhile.
-        let Some(owner) = now.owner_of_database(db).filter(|it| it.info.is_ok()) else {
-            return Ok(false);
-        };
-        let known = migrations(&connector, owner, &slot).unwrap_or_default();
-        let Some(migration) = known.iter().find(|it| !earlier.contains(&name(it))) else {
-            return Ok(false);
-        };
-        match migration.get("state").unwrap_or_default() {
-            state @ ("failed" | "cancelled") => bail!(
-                "the database stays on {owner}, because its migration has {}: {}",
-                if state == "failed" {
-                    "failed"
-                } else {
-                    "been cancelled"
-                },
-                output::printable(migration.get("message").unwrap_or_default())
-            ),
-            state => Ok(state == "success"),
-        }
-    })?;
-    output::line(format_args!("Moved database {db}."));
-    Ok(())
+    plan.run(&mut operation)
 }

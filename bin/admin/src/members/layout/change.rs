@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use almandine_cluster::slot::SLOTS;
 use anyhow::{Context, Result, bail, ensure};
 
+use super::placement::{Placement, dataset_bytes};
 use crate::deployment::{Deployment, Node, Role};
 use crate::members::operation::Operation;
 use crate::output::{self, Unit, count, list};
@@ -26,15 +27,17 @@ pub(crate) struct LayoutChange {
     leaving: Vec<Node>,
     /// Draining nodes that become available again.
     returning: Vec<Node>,
+    placement: Placement,
 }
 
 impl LayoutChange {
     pub(super) fn new(
-        deployment: &Deployment,
+        operation: &Operation,
         size: Size,
         mut leaving: Vec<Node>,
         mut kept: Vec<Node>,
     ) -> Result<LayoutChange> {
+        let deployment = &operation.deployment;
         let declared = |name| {
             deployment
                 .plan(name)
@@ -72,16 +75,19 @@ impl LayoutChange {
         let replicas = replicas.context("the shards have no common number of replicas; set one with `almandine scale --replicas N`")?;
         leaving.retain(|node| node.role != Role::Witness);
         kept.retain(|node| deployment.is_draining(node));
-        let change = LayoutChange {
+        let mut change = LayoutChange {
             shards,
             replicas,
             leaving,
             returning: kept,
+            placement: Placement::default(),
         };
         change.check(deployment)?;
         if size.shards.is_some() && declared("shards") != Some(shards) {
             change.check_standby(deployment)?;
         }
+        change.placement =
+            Placement::plan(&operation.connector, deployment, shards, &change.leaving)?;
         Ok(change)
     }
 
@@ -104,16 +110,7 @@ impl LayoutChange {
                 count(missing, "more node")
             );
         }
-        let share = |node: &Node| unevictable_bytes(deployment, node) / self.shards as u64;
-        let is_too_small = |node: &&Node| !self.leaving.contains(node) && !fits(node, share(node));
-        match deployment.primaries().find(is_too_small) {
-            Some(node) if self.shards < deployment.primaries().count() => bail!(
-                "each shard would hold about {} that cannot be evicted, which does not fit the {} of {node}",
-                output::bytes(share(node)),
-                node.capacity_name()
-            ),
-            _ => Ok(()),
-        }
+        Ok(())
     }
 
     /// A standby that has no node for a new shard stops following the shards that give slots to it.
@@ -186,12 +183,11 @@ impl LayoutChange {
         let (slots, missing, dataset) = (
             self.slots_to_move(deployment),
             self.missing_nodes(deployment),
-            dataset_bytes(deployment),
+            (self.placement.sharded_bytes).unwrap_or_else(|| dataset_bytes(deployment)),
         );
-        let evicts = self.shards < deployment.primaries().count()
-            && deployment
-                .primaries()
-                .any(|node| !fits(node, dataset / self.shards as u64));
+        for it in &self.placement.moves {
+            output::line(format_args!("  Move {it}."));
+        }
         let lines = [
             (
                 deployment.standby().is_some(),
@@ -221,7 +217,7 @@ impl LayoutChange {
                 ),
             ),
             (
-                evicts,
+                self.placement.evicts,
                 "Evict keys: the data does not fit the remaining maxmemory.".to_owned(),
             ),
             (
@@ -239,6 +235,9 @@ impl LayoutChange {
     }
 
     pub(super) fn declare(&self, operation: &mut Operation) -> Result<()> {
+        for it in &self.placement.moves {
+            it.run(operation)?;
+        }
         let (shards, replicas) = (self.shards.to_string(), self.replicas.to_string());
         // The planner must not choose the shards to remove before it knows which nodes leave.
         operation.commit(&[
@@ -345,33 +344,4 @@ impl LayoutChange {
         ) && self.leaving.iter().all(has_left)
             && (releases_spares_only || has_size())
     }
-}
-
-fn dataset_bytes(deployment: &Deployment) -> u64 {
-    deployment.primaries().filter_map(Node::dataset_bytes).sum()
-}
-
-/// Estimates how much of the dataset the policy of `target` cannot evict, taking keys with and without a TTL to be equally
-/// large.
-fn unevictable_bytes(deployment: &Deployment, target: &Node) -> u64 {
-    let without_ttl = |node: &Node| {
-        let info = node.info.as_ref().ok()?;
-        let sum = |name| info.numbered("db").filter_map(|it| it.1.number(name)).sum();
-        let (keys, expiring): (u64, u64) = (sum("keys"), sum("expires"));
-        Some(node.dataset_bytes()?.checked_div(keys)? * keys.saturating_sub(expiring))
-    };
-    match target.get("maxmemory_policy") {
-        Some("noeviction") => dataset_bytes(deployment),
-        Some(policy) if policy.starts_with("volatile-") => {
-            deployment.primaries().filter_map(without_ttl).sum()
-        }
-        _ => 0,
-    }
-}
-
-/// A migration stops at 95% of `maxmemory`.
-fn fits(node: &Node, dataset: u64) -> bool {
-    let needed = dataset + node.number("used_memory_startup").unwrap_or(0);
-    node.capacity()
-        .is_none_or(|limit| needed < limit / 100 * 95)
 }

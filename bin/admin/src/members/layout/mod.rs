@@ -1,6 +1,7 @@
 //! `almandine scale`, `rebalance` and `drain`.
 
 mod change;
+mod placement;
 mod selection;
 
 use std::io::{self, IsTerminal};
@@ -61,7 +62,7 @@ pub(crate) fn scale(flags: &ScaleFlags) -> Result<()> {
     }
     // The missing nodes may be started only after this command has returned.
     let no_wait = flags.no_wait || (flags.keep.ignore_missing && leaving.is_empty());
-    let change = LayoutChange::new(deployment, flags.size, leaving, kept)?;
+    let change = LayoutChange::new(&operation, flags.size, leaving, kept)?;
     change.print(deployment);
     let ends_redundancy =
         flags.size.replicas == Some(0) && deployment.nodes.iter().any(|it| it.primary.is_some());
@@ -131,12 +132,7 @@ pub(crate) fn rebalance(flags: &RebalanceFlags) -> Result<()> {
         output::line("Nothing to do: only a cluster has slots.");
         return Ok(());
     }
-    let change = LayoutChange::new(
-        &operation.deployment,
-        Size::default(),
-        Vec::new(),
-        Vec::new(),
-    )?;
+    let change = LayoutChange::new(&operation, Size::default(), Vec::new(), Vec::new())?;
     change.print(&operation.deployment);
     if flags.common.stops_after_plan() {
         return Ok(());
@@ -163,9 +159,9 @@ pub(crate) fn drain(flags: &DrainFlags) -> Result<()> {
         check_quorum(deployment, &nodes)?;
     }
     let evacuation = match flags.undo {
-        false => Evacuation::plan(deployment, flags.size, &nodes)?,
+        false => Evacuation::plan(&operation, flags.size, &nodes)?,
         true if nodes.iter().any(|node| deployment.is_draining(node)) => Evacuation::Layout(
-            LayoutChange::new(deployment, flags.size, Vec::new(), nodes.clone())?,
+            LayoutChange::new(&operation, flags.size, Vec::new(), nodes.clone())?,
         ),
         true => Evacuation::Unneeded,
     };
@@ -209,17 +205,14 @@ pub(crate) enum Evacuation {
 }
 
 impl Evacuation {
-    pub(crate) fn plan(
-        deployment: &Deployment,
-        size: Size,
-        leaving: &[Node],
-    ) -> Result<Evacuation> {
+    pub(crate) fn plan(operation: &Operation, size: Size, leaving: &[Node]) -> Result<Evacuation> {
+        let deployment = &operation.deployment;
         if deployment.mode == Mode::Cluster {
             // Under a declared layout an idle spare must be drained too, or the planner could give it a role.
             let is_idle = deployment.layout.is_none() && !leaving.iter().any(Node::is_in_shard);
             return match size == Size::default() && (is_idle || leaving.is_empty()) {
                 true => Ok(Evacuation::Unneeded),
-                false => LayoutChange::new(deployment, size, leaving.to_vec(), Vec::new())
+                false => LayoutChange::new(operation, size, leaving.to_vec(), Vec::new())
                     .map(Evacuation::Layout),
             };
         }

@@ -326,7 +326,7 @@ fn object_idletime(call: &mut Call<'_>) -> CommandResult {
         call.reply.null();
         return Ok(());
     };
-    if call.params.maxmemory_policy.is_lfu() {
+    if call.keys.mode.is_lfu() {
         return Err(CommandError::new(
             "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching between \
              policies at runtime LRU and LFU data will take some time to adjust.",
@@ -341,7 +341,7 @@ fn object_freq(call: &mut Call<'_>) -> CommandResult {
         call.reply.null();
         return Ok(());
     };
-    if !call.params.maxmemory_policy.is_lfu() {
+    if !call.keys.mode.is_lfu() {
         return Err(CommandError::new(
             "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching \
              between policies at runtime LRU and LFU data will take some time to adjust.",

@@ -21,6 +21,7 @@ use tracing::{debug, info, warn};
 use super::audit;
 use super::blocked_clients::BlockedClients;
 use super::compound::script_calls::{acl_check_cmd, admit_script};
+use super::database_limits;
 use super::eviction::{Eviction, EvictionProgress};
 use super::forwarded::record_completion;
 use super::reply_overflow::{close_client, has_lost_reply};
@@ -307,10 +308,12 @@ impl Compounds<'_> {
         session: &mut Session,
         out: &mut Vec<u8>,
     ) -> Option<ScriptRun> {
-        let lacks_memory = self.core.params.maxmemory > 0
+        let in_database = database_limits::make_room(self.core, session.db, || 0);
+        let node_is_full = self.core.params.maxmemory > 0
             && self.eviction.evict_for_request(self.core, || 0) == EvictionProgress::Exhausted
             && !std::mem::take(&mut self.eviction.delays_request);
         self.eviction.delays_request = false;
+        let lacks_memory = node_is_full || in_database == EvictionProgress::Exhausted;
         if let Err(error) = admit_script(self.core, &script, session.db, lacks_memory) {
             self.core.stats.failed(script.command, error.code());
             Reply::new(out, session.version).error(error.text_bytes());

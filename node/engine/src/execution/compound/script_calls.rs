@@ -12,6 +12,7 @@ use crate::cluster::databases::home;
 use crate::commands::{Command, table};
 use crate::execution::admission::{check_stale_data, check_writable};
 use crate::execution::audit;
+use crate::execution::memory_checks::OUT_OF_MEMORY;
 use crate::execution::routing::{admit_slots, first_slot};
 use crate::execution::{Caller, Core};
 use crate::scripting::Script;
@@ -28,8 +29,6 @@ const NOT_LOCAL: CommandError =
     CommandError::new("ERR Script attempted to access a non local key in a cluster node");
 const OTHER_SLOT: CommandError =
     CommandError::new("ERR Script attempted to access keys that do not hash to the same slot");
-const NO_MEMORY: CommandError =
-    CommandError::new("OOM command not allowed when used memory > 'maxmemory'.");
 
 impl Compounds<'_> {
     /// Runs the command that a script calls.
@@ -136,7 +135,7 @@ impl Compounds<'_> {
             }
         }
         if rules.lacks_memory && !rules.has_written && flags.contains(Flags::DENYOOM) {
-            return Err(NO_MEMORY);
+            return Err(OUT_OF_MEMORY);
         }
         if self.core.role.is_link_down()
             && check_stale_data(self.core, command, args, session).is_err()

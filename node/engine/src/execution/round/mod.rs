@@ -30,6 +30,7 @@ pub use self::fork::{Join, Task};
 use self::output::{Event, Output};
 use self::partition::{Context, Partition};
 use self::route::Router;
+use super::victim_pool::evictable_keys;
 use super::{Core, Engine, Requests};
 use crate::clients::session::Session;
 use crate::execution::eviction::excess;
@@ -158,8 +159,8 @@ impl Engine {
             let eviction_max = rules.eviction_max;
             self.execute_round(&mut round, batches, eviction_max);
             self.record_round(&mut round, batches);
-            let requests = batches.iter().map(|batch| batch.outcome.done).sum();
-            self.core.stats.requests.count(db, requests);
+            let requests: usize = batches.iter().map(|batch| batch.outcome.done).sum();
+            self.core.stats.databases.of(db).requests += requests as u64;
         }
         self.core.stats.rounds.elapsed += round.fork.elapsed;
         self.core.stats.rounds.busy += round.fork.busy;
@@ -182,7 +183,10 @@ impl Engine {
         } = round;
         let (count, candidates) = (
             partitions.len(),
-            rules::evictable_keys(&self.core.keyspace.dbs[*db], &self.core.params),
+            evictable_keys(
+                &self.core.keyspace.dbs[*db],
+                self.core.params.policy_of(*db),
+            ),
         );
         for (i, partition) in partitions.iter_mut().enumerate() {
             let groups = first_group(i, count)..first_group(i + 1, count);
@@ -252,7 +256,8 @@ impl Engine {
         }
         let mut events = Vec::new();
         for (partition, output) in round.partitions.iter_mut().zip(&mut *round.outputs) {
-            self.core.keyspace.changes.total += partition.report(&mut self.core.stats, &mut events);
+            self.core.keyspace.changes.total +=
+                partition.report(round.db, &mut self.core.stats, &mut events);
             output.release_large_replies();
         }
         events.sort_by_key(|(position, _)| *position);

@@ -22,6 +22,7 @@ use crate::clients::session::SplicedValues;
 use crate::commands::{Memory, Run, Services, table};
 use crate::execution::keyspace::KeyRequest;
 use crate::execution::prefetch::Prefetcher;
+use crate::execution::victim_pool::{Scope, evictable_keys};
 use crate::execution::{Core, Keyspace};
 use crate::node::lazyfree::Lazyfree;
 use crate::registries::KeyFilter;
@@ -316,8 +317,8 @@ impl Partition {
     pub(super) fn evict(&mut self, context: &Context<'_>, bytes_per_candidate: f64) {
         let (groups, dbs) = (self.loan.groups(), &mut self.keyspace.dbs);
         let (params, lazyfree) = (context.params, context.lazyfree);
-        let bytes = (bytes_per_candidate * super::rules::evictable_keys(&dbs[0], params) as f64)
-            .ceil() as isize;
+        let policy = params.policy_of(context.db);
+        let bytes = (bytes_per_candidate * evictable_keys(&dbs[0], policy) as f64).ceil() as isize;
         self.keyspace
             .victims
             .retain(|key| groups.contains(&KeyHasher::group(dbs[0].tables.hash(key))));
@@ -329,7 +330,10 @@ impl Partition {
             if freed >= bytes || lazyfree.counts().0 > 0 {
                 break;
             }
-            let Some((_, key)) = self.keyspace.next_victim(params) else {
+            let Some((_, key)) = self
+                .keyspace
+                .next_victim(Scope::Database(0, policy), params)
+            else {
                 break;
             };
             // Only the command thread can wake a blocked client.
@@ -346,13 +350,18 @@ impl Partition {
     }
 
     /// Moves this round's statistics and events to the shard. Returns the number of changes to keys.
-    pub(super) fn report(&mut self, stats: &mut Stats, events: &mut Vec<(Position, Event)>) -> u64 {
+    pub(super) fn report(
+        &mut self,
+        db: usize,
+        stats: &mut Stats,
+        events: &mut Vec<(Position, Event)>,
+    ) -> u64 {
         for Sample { id, calls, each } in self.samples.drain(..) {
             stats.commands.record(id, calls.into(), each);
             stats.meter.batches.took += each * calls;
             stats.rounds.commands += u64::from(calls);
         }
-        stats.keyspace.evicted += mem::take(&mut self.evicted);
+        stats.count_evicted(db, mem::take(&mut self.evicted));
         self.keyspace.count_expired(stats);
         events.append(&mut self.events);
         mem::take(&mut self.keyspace.changes.total)

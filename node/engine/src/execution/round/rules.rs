@@ -3,7 +3,6 @@
 //! These rules never reject a request: anything in doubt takes the ordinary path, which produces the error, the
 //! redirect or the wait.
 
-use almandine_catalog::params::{Params, Policy};
 use almandine_catalog::{Flags, Group, Traits, keys};
 use almandine_cluster::slot::Slot;
 use almandine_cluster::view::{self, Presence, Routing};
@@ -17,6 +16,7 @@ use crate::execution::authorizer::Authorizer;
 use crate::execution::eviction::TOLERANCE_DIVISOR;
 use crate::execution::eviction::counted_memory;
 use crate::execution::own_writes::Writer;
+use crate::execution::victim_pool::{all_evictable_keys, evictable_keys};
 use crate::execution::{Core, Engine};
 use crate::stats::meter::Meter;
 
@@ -104,6 +104,8 @@ pub(super) struct Rules<'a> {
     pub(super) meter: &'a Meter,
     restrictions: Restrictions,
     are_replicas_close: bool,
+    /// Whether the database has a limit. Its gauge cannot follow the writes of other threads.
+    has_limit: bool,
     /// The bytes that the requests of one router may add, or `None` without `maxmemory`.
     pub(super) growth_max: Option<usize>,
     /// The bytes that the round may evict at its end.
@@ -134,7 +136,7 @@ impl Rules<'_> {
     /// Returns which requests of a client may take part.
     pub(super) fn admit(&self, session: &Session) -> Rounds {
         match self.restrictions.for_session(session).rounds() {
-            _ if session.db != self.db => Rounds::Off,
+            _ if session.db != self.db || self.has_limit => Rounds::Off,
             _ if self.routing.is_some_and(|it| it.is_closed(self.db)) => Rounds::Off,
             Rounds::All if !self.are_replicas_close => Rounds::Reads,
             rounds => rounds,
@@ -161,15 +163,6 @@ impl Rules<'_> {
                     && !routing.is_migrating_or_importing(slot)
                     && routing.route([slot], read, Presence::default).is_ok())
         })
-    }
-}
-
-/// Returns the number of keys that the eviction policy chooses from.
-pub(super) fn evictable_keys(db: &Db, params: &Params) -> usize {
-    match params.maxmemory_policy {
-        Policy::NoEviction => 0,
-        policy if policy.only_volatile() => db.expires(),
-        _ => db.tables.visible_len(),
     }
 }
 
@@ -211,6 +204,7 @@ impl Engine {
             meter: &self.core.stats.meter,
             restrictions: Restrictions::of_node(self),
             are_replicas_close,
+            has_limit: self.core.keyspace.dbs[db].limit().is_some(),
             growth_max: (limit > 0).then(|| {
                 limit
                     .saturating_add(credit)
@@ -232,11 +226,10 @@ impl Engine {
 
 /// Whether `db` has all eviction candidates, and enough of them.
 fn may_evict_in_partitions(core: &Core, db: usize, partitions: usize) -> bool {
-    let count = |db| evictable_keys(db, &core.params);
-    let candidates = count(&core.keyspace.dbs[db]);
+    let candidates = evictable_keys(&core.keyspace.dbs[db], core.params.policy_of(db));
     !core.has_tier()
         && Writer::Eviction.may_write(core)
         && candidates >= partitions * CANDIDATES_MIN + core.keyspace.dbs[db].no_evict_count()
-        && core.keyspace.dbs.iter().map(count).sum::<usize>() == candidates
+        && all_evictable_keys(&core.keyspace.dbs, &core.params) == candidates
         && core.node.lazyfree.counts().0 == 0
 }

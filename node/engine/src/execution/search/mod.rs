@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering;
 use std::task::{Poll, Waker};
 use std::time::Instant;
 
-use almandine_catalog::params::Policy;
 use almandine_catalog::{Cause, CommandError, OwnedRequest};
 use almandine_search::{Builds, Chunks, MemoryUse, Task, Turn};
 use almandine_storage::keyspace::tier::Spill;
@@ -17,7 +16,7 @@ use tracing::{info, warn};
 
 use super::blocked_clients::fail_blocked;
 use super::core::Caller;
-use super::eviction::counted_memory;
+use super::eviction::{cannot_evict, counted_memory};
 use super::own_writes::Writer;
 use super::{Core, Engine};
 use crate::clients::session::Session;
@@ -279,9 +278,7 @@ impl Core {
 fn check_memory(core: &mut Core) -> bool {
     let limit = core.node.memory_limit(&core.params) as usize;
     let memory = (limit > 0 && core.registries.has_indexes()).then(|| {
-        let policy = core.params.maxmemory_policy;
-        let evicts = policy != Policy::NoEviction
-            && (!policy.only_volatile() || core.keyspace.dbs.iter().any(|db| db.expires() > 0));
+        let evicts = !cannot_evict(core);
         let spills =
             core.node.tier.as_ref().is_some_and(|tier| {
                 !tier.is_exhausted() && tier.store.obstacle() != Some(Spill::Full)

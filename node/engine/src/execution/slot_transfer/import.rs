@@ -1,7 +1,6 @@
 //! The target of a slot migration. Imported commands enter its journal, so they reach its replicas and its AOF.
 
 use almandine_catalog::Args;
-use almandine_catalog::params::Policy;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::{Attempt, Confirmed};
@@ -60,6 +59,8 @@ pub(super) struct Import {
     libraries: Vec<Vec<u8>>,
     /// The count of flushes when the attempt started.
     flushes: u64,
+    /// Whether a slot is the home of a database. The shard's other applications must not lose keys for that.
+    has_whole_database: bool,
     /// The database that the source has selected.
     db: usize,
     /// Whether [`Checkpoint::Final`] was confirmed, so that this node may become the owner at any moment.
@@ -77,9 +78,14 @@ impl SlotTransfers {
         if has_strays || !Writer::Migration.may_write(core) {
             return Ok(None);
         }
+        let view = core.cluster.cluster_view();
+        let homes = view.map(|it| it.topology.databases().homes());
+        let has_whole_database =
+            homes.is_some_and(|it| it.iter().any(|(_, home)| slots.contains(home)));
         let mut import = self.imports.remove(&attempt).unwrap_or_else(|| Import {
             leftovers: Trim::new(&slots),
             flushes: flushes_in(&core.keyspace.dbs, &slots),
+            has_whole_database,
             db: 0,
             slots,
             written: WriteBarrier {
@@ -200,11 +206,13 @@ impl Engine {
         let &mut Import {
             bytes: imported,
             db,
+            has_whole_database,
             ..
         } = self.slot_transfers.import(&mut self.core, attempt)?;
+        let evicts = self.core.params.allows_eviction() && !has_whole_database;
         if !Writer::Migration.may_write(&self.core)
             || are_replicas_or_aof_lagging(&self.core)
-            || !self.evict_for_import(requests.buffer.len(), imported)?
+            || !self.evict_for_import(requests.buffer.len(), imported, evicts)?
         {
             return Ok(None);
         }
@@ -291,10 +299,14 @@ impl Engine {
         loaded.is_ok()
     }
 
-    /// Evicts keys if the policy allows it. Returns whether `bytes` more fit now.
-    fn evict_for_import(&mut self, bytes: usize, imported: u64) -> Result<bool, TransferError> {
+    /// Evicts keys if `evicts` is set. Returns whether `bytes` more fit now.
+    fn evict_for_import(
+        &mut self,
+        bytes: usize,
+        imported: u64,
+        evicts: bool,
+    ) -> Result<bool, TransferError> {
         let limit = self.core.params.maxmemory;
-        let evicts = self.core.params.maxmemory_policy != Policy::NoEviction;
         let needed = if evicts {
             bytes
         } else {
@@ -310,7 +322,7 @@ impl Engine {
             .as_ref()
             .is_some_and(|it| !it.is_exhausted() && it.store.obstacle() != Some(Spill::Full));
         // Imported keys cannot be evicted, so stop evicting at half of `maxmemory`, or they could displace all others.
-        match (spills || imported < limit / 2)
+        match (spills || (evicts && imported < limit / 2))
             .then(|| self.eviction.evict_for(&mut self.core, needed))
         {
             Some(EvictionProgress::WithinLimit) => Ok(true),

@@ -135,7 +135,7 @@ impl Engine {
         for (db_index, db) in self.core.keyspace.dbs.iter_mut().enumerate() {
             if purpose.contents() == RdbContents::All && !db.is_empty() {
                 let encoder: Box<dyn KeyEncoder> = match file {
-                    Output::Rdb(_) => Box::new(rdb_encoder(version, &params)),
+                    Output::Rdb(_) => Box::new(rdb_encoder(version, db_index, &params)),
                     Output::Requests { .. } => Box::new(RequestEncoder::default()),
                 };
                 db.start_snapshot(
@@ -384,8 +384,8 @@ impl Snapshot {
     }
 }
 
-fn rdb_encoder(version: u32, params: &Params) -> RdbKeyEncoder {
-    let usage = match params.maxmemory_policy.tracks_usage() {
+fn rdb_encoder(version: u32, db: usize, params: &Params) -> RdbKeyEncoder {
+    let usage = match params.policy_of(db).tracks_usage() {
         true => SaveUsage::Yes,
         false => SaveUsage::No,
     };

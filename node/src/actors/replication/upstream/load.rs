@@ -150,7 +150,8 @@ fn validate(source: impl Read, node: &Node) -> Result<(), LinkError> {
 fn load(source: impl Read, node: &Arc<Node>, is_validated: bool) -> Result<Loaded, LinkError> {
     let (params, mut rng) = (node.params(), new_rng(node));
     let mut dbs = node.empty_databases(rng.bits());
-    dbs.set_now(0, params.access(now_ms(), rng.bits() as u32));
+    params.configure_tracking(&mut dbs);
+    params.set_clock(&mut dbs, 0, now_ms(), || rng.bits() as u32);
     let mut import = RdbImport {
         replaces: is_validated,
         ..RdbImport::default()

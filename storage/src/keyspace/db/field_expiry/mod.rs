@@ -435,6 +435,9 @@ impl Db {
 
     /// Updates the indexes and the no-evict count for a removed entry.
     pub(super) fn untrack_entry(&mut self, entry: &Entry) {
+        if self.gauge.follows_writes() {
+            self.uncount(entry);
+        }
         self.labels.untrack(entry);
         self.census.add_no_evict(-isize::from(entry.is_no_evict()));
         if let Some(time) = indexed_expiry(entry) {

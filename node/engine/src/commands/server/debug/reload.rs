@@ -68,7 +68,7 @@ fn save(call: &NodeCall<'_>) -> io::Result<()> {
     for code in call.scripting.functions.codes() {
         writer.function(code)?;
     }
-    let tracks_usage = call.params.maxmemory_policy.tracks_usage();
+    let tracks_usage = call.params.policies().any(|it| it.tracks_usage());
     for (number, db) in call.dbs.iter().enumerate().filter(|(_, db)| !db.is_empty()) {
         writer.select(number, db.len(), db.expires())?;
         let (mut cursor, mut result) = (0, Ok(()));

@@ -11,6 +11,7 @@ use crate::report::Source;
 use crate::report::clients::Clients;
 use crate::report::commands::{Commands, Errors, Latencies};
 use crate::report::counters::Counters;
+use crate::report::databases::DatabaseUsages;
 use crate::report::fields::Fields;
 use crate::report::health::Health;
 use crate::report::keyspace::{ClusterDatabases, Keyspace};
@@ -104,6 +105,12 @@ const SECTIONS: &[Section] = &[
         is_default: false,
         ..section("search", "Search", |source, out| {
             Search::collect(source).fields(out)
+        })
+    },
+    Section {
+        is_default: false,
+        ..section("databases", "Databases", |source, out| {
+            DatabaseUsages::collect(source).fields(out)
         })
     },
     section("keyspace", "Keyspace", |source, out| {

@@ -1,0 +1,116 @@
+//! Enforces `database-maxmemory`: a database above its limit evicts its own keys, or refuses to grow.
+
+use almandine_cluster::slot::SLOTS;
+
+use super::Core;
+use super::admission::{Restrictions, Row};
+use super::eviction::{EvictionProgress, evict_key, growth_estimate};
+use super::own_writes::Writer;
+use super::victim_pool::Scope;
+use crate::process::scheduler::{Priority, Work};
+
+/// A refused request and a tick count as a change of this many bytes, so that the gauge soon notices removed elements.
+const REVIEW_BYTES: usize = 1 << 20;
+
+impl Core {
+    /// Gives each database its limit and its way of tracking accesses, after the parameters or the slots have changed.
+    pub(super) fn configure_databases(&mut self) {
+        let (params, dbs) = (&self.params, &mut self.keyspace.dbs);
+        params.configure_tracking(dbs);
+        let view = self.cluster.cluster_mode_view();
+        let owned_slots = match view {
+            Some(view) if !params.database_maxmemory.is_empty() => {
+                view.own_shard().map_or(0, |shard| shard.slots.len())
+            }
+            _ => SLOTS,
+        };
+        for (number, db) in dbs.iter_mut().enumerate() {
+            let slots = db.tables.home().map_or(owned_slots, |_| SLOTS);
+            let limit = params.database_maxmemory.get(&number);
+            let limit = limit.filter(|&&bytes| bytes > 0 && slots > 0);
+            let share = |&bytes| (u128::from(bytes) * slots as u128 / SLOTS as u128) as usize;
+            db.set_limit(limit.map(share));
+        }
+    }
+}
+
+/// Evicts from `db` until it is within its limit, or as much has been freed as a request of `bytes` may add.
+#[inline]
+pub(super) fn make_room(
+    core: &mut Core,
+    db: usize,
+    bytes: impl FnOnce() -> usize,
+) -> EvictionProgress {
+    if core.keyspace.dbs[db].is_surely_within_limit() {
+        return EvictionProgress::WithinLimit;
+    }
+    let growth = growth_estimate(bytes());
+    let keys = &mut core.keyspace.dbs[db];
+    keys.charge(growth);
+    if keys.excess() == 0 {
+        return EvictionProgress::WithinLimit;
+    }
+    let tolerated = keys.excess().saturating_sub(growth);
+    loop {
+        match evict_one(core, db, tolerated) {
+            EvictionProgress::InProgress => {}
+            EvictionProgress::Exhausted => {
+                core.keyspace.dbs[db].charge(REVIEW_BYTES);
+                return evict_one(core, db, tolerated);
+            }
+            progress => return progress,
+        }
+    }
+}
+
+fn evict_one(core: &mut Core, db: usize, tolerated: usize) -> EvictionProgress {
+    // A replica applies the evictions of its primary.
+    if core.keyspace.dbs[db].excess() <= tolerated || core.role.is_replica() || !core.is_serving() {
+        return EvictionProgress::WithinLimit;
+    }
+    let stopping = Restrictions::of_writer(Writer::Eviction, core);
+    if stopping.contains(Row::Pause) || stopping.contains(Row::SuspendedScript) {
+        return EvictionProgress::Waiting;
+    }
+    if !stopping.is_empty() {
+        return EvictionProgress::Exhausted;
+    }
+    let scope = Scope::Database(db, core.params.policy_of(db));
+    let Some((db, key)) = core.keyspace.next_victim(scope, &core.params) else {
+        return EvictionProgress::Exhausted;
+    };
+    evict_key(core, db, &key);
+    EvictionProgress::InProgress
+}
+
+/// Removes the excess that no request does, as after a limit was lowered or a script has written.
+#[derive(Debug, Default)]
+pub(super) struct Enforcer {
+    pub(super) is_evicting: bool,
+}
+
+impl Enforcer {
+    pub(super) fn tick(&mut self, core: &mut Core) {
+        for &db in core.params.database_maxmemory.keys() {
+            if db < core.keyspace.dbs.count() {
+                core.keyspace.dbs[db].charge(REVIEW_BYTES);
+                self.is_evicting |= core.keyspace.dbs[db].excess() > 0;
+            }
+        }
+    }
+
+    pub(super) fn evict_slice(&mut self, core: &mut Core) {
+        if !self.is_evicting {
+            return;
+        }
+        let slice = core.start_slice(Work::Eviction, Priority::Normal);
+        let mut db = 0;
+        while db < core.keyspace.dbs.count() && !core.is_over(&slice) {
+            if evict_one(core, db, 0) != EvictionProgress::InProgress {
+                db += 1;
+            }
+        }
+        self.is_evicting = db < core.keyspace.dbs.count();
+        core.end_slice(&slice, self.is_evicting);
+    }
+}

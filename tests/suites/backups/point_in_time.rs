@@ -303,6 +303,49 @@ fn a_replay_excludes_other_writers_and_obeys_permissions() {
 }
 
 #[test]
+fn the_lock_of_one_database_stops_only_its_own_writes_and_expiry() {
+    let node = start_node(&[]);
+    let (mut restoring, mut other) = (node.client(), node.client());
+    let script = "EVAL redis.call('select',3)redis.call('set','a',2) 0";
+    for (is_restoring, line, reply) in [
+        (true, "SELECT 3", "OK"),
+        (true, "BACKUP LOCK", "OK"),
+        (true, "BACKUP REPLAY SET a 1 PXAT 5", "OK"),
+        (true, "BACKUP REPLAY FLUSHALL", "another database"),
+        (true, "BACKUP REPLAY MOVE a 1", "another database"),
+        (false, "SET b 1", "OK"),
+        (false, "SET brief 1 PX 1", "OK"),
+        (false, "MOVE b 3", "LOADING"),
+        (false, "SWAPDB 0 3", "LOADING"),
+        (false, "FLUSHALL", "LOADING"),
+        (false, "BACKUP REPLAY", "LOADING"),
+        (false, script, "LOADING"),
+        (false, "MULTI", "OK"),
+        (false, "SELECT 3", "QUEUED"),
+        (false, "SET a 2", "QUEUED"),
+        (false, "EXEC", ""),
+        (false, "TYPE a", "none"),
+        (false, "DEL a", "LOADING"),
+        (false, "BACKUP LOCK", "LOADING"),
+        (false, "SELECT 4", "OK"),
+        (false, "BACKUP LOCK", "OK"),
+    ] {
+        let client = if is_restoring {
+            &mut restoring
+        } else {
+            &mut other
+        };
+        let found = client.line(line).expect("a reply").text();
+        let found = found.unwrap_or_default();
+        assert!(found.contains(reply), "{line}: {found}");
+    }
+    let has_expired = || call(&node, &["DBSIZE"]) == Value::Integer(1);
+    assert!(wait_until(TIMEOUT, has_expired));
+    restoring.line("BACKUP REPLAY PERSIST a").expect("a reply");
+    assert_eq!(restoring.line("GET a").expect("a reply"), Value::bulk("1"));
+}
+
+#[test]
 fn a_replay_into_a_full_node_fails_instead_of_evicting() {
     let node = start_node(&["--maxmemory-policy", "allkeys-lru"]);
     let (mut restoring, mut other) = (node.client(), node.client());

@@ -72,6 +72,7 @@ const EXTENSIONS: &[(&str, &str)] = &[
     ),
     ("cluster|database", "other servers have no whole databases"),
     ("cluster|layout", "other servers have no planner"),
+    ("backup|lock", "other servers cannot restore one database"),
     (
         "backup|replay",
         "other servers cannot restore to a point in time",

@@ -77,7 +77,7 @@ pub struct Session {
     pub last_write_offset: u64,
     /// Named lists of hash fields from HIMPORT PREPARE, for which HIMPORT SET then supplies only the values.
     pub field_sets: Option<Box<FieldSets>>,
-    /// Set by BACKUP REPLAY.
+    /// Set by BACKUP LOCK or BACKUP REPLAY.
     pub restore: Option<RestoreGuard>,
     /// The last challenge of CLIENT MEMBER, until it is answered.
     pub challenge: Option<u128>,

@@ -157,7 +157,7 @@ restrictions! {
     Restore {
         node: |core| core.registries.restore.is_held(),
         check: check_restore,
-        stops: writers(&[LazyExpiry, ActiveExpiry, Eviction, Migration, DropIndex]),
+        stops: writers(&[LazyExpiry, Migration]),
     }
     Barrier { node: |core| core.consistency.barrier.is_some_and(|it| it != ReadBarrier::GroupReplica), check: check_barrier }
     GroupReplica {
@@ -241,6 +241,8 @@ restrictions! {
         stops: writers(&[ActiveExpiry, Eviction, Scripts, Indexes, Migration, SiteMarker]),
     }
     HiddenData { own: Some(|core| core.consistency.suspends_expiry()), stops: writers(&[LazyExpiry, ActiveExpiry]) }
+    RestoreOfAll { own: Some(|core| core.registries.restore.locks_all()), stops: writers(&[ActiveExpiry, Eviction]) }
+    RestoreOfDocuments { own: Some(|core| core.registries.restore.locks(0)), stops: writers(&[DropIndex]) }
     ExpiryDisabled { own: Some(|core| !core.node.debug_flags.allows_active_expiry()), stops: writers(&[ActiveExpiry]) }
     Flushed { own: Some(|core| core.node.replication.is_flushed_for_resync()), stops: writers(&[Migration, SiteMarker]) }
     MigrateCommand { own: Some(|core| !core.registries.migrating_keys.is_empty()), stops: writers(&[DropIndex]) }
@@ -424,7 +426,8 @@ fn check_restore(it: &mut Request<'_>) -> Verdict {
     let is_replay = it.session.restore.is_some() && it.command.name == "backup|replay";
     let may_write = it.has_any_flag(Flags::WRITE | Flags::MAY_REPLICATE | Flags::SCRIPT_RUNNER)
         && !it.command.flags.contains(Flags::PUBSUB);
-    if may_write && !is_replay {
+    let lock = &it.engine.core.registries.restore;
+    if may_write && !is_replay && lock.is_reached_by(it.command, it.args, it.session.db) {
         return Err(RestoreLock::ERROR.into());
     }
     Ok(())

@@ -210,7 +210,7 @@ impl<'a> BlockedClients<'a> {
                 .blocked
                 .set_retry(client, Some(self.core.keyspace.now_ms + 1));
         }
-        if self.core.registries.restore.is_held() {
+        if self.core.registries.restore.locks(session.db) {
             return fail_blocked(self.core, client, &RestoreLock::ERROR);
         }
         if let Some(error) = self.core.consistency.error_for_blocked(table::entry(id)) {

@@ -104,16 +104,26 @@ impl Expiry {
         } else {
             BUCKETS_PER_STEP
         };
+        // While one database is restored, lookups keep the expired keys of all. This cycle removes those of the others.
+        let is_restoring = core.registries.restore.is_held() && !core.role.is_replica();
+        if is_restoring {
+            core.keyspace.dbs.set_keeps_expired(false);
+        }
         while self.is_expiring() {
-            let has_more = match core.role.is_replica() {
-                true => self.expire_local_key(core),
-                false => self.step(&mut core.keyspace.dbs, &mut core.stats, buckets),
+            let has_more = if core.role.is_replica() {
+                self.expire_local_key(core)
+            } else {
+                !core.registries.restore.locks(self.db)
+                    && self.step(&mut core.keyspace.dbs, &mut core.stats, buckets)
             };
             if !has_more {
                 self.next_db(core.keyspace.dbs.count());
             } else if core.is_over(&slice) {
                 break;
             }
+        }
+        if is_restoring {
+            core.keyspace.dbs.set_keeps_expired(true);
         }
         core.record_expired();
         core.notify_changes();

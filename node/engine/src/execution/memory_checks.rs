@@ -49,5 +49,5 @@ fn is_spared_oom(it: &Request<'_>) -> bool {
         return !matches!(replayed, Some(Ok((_, command))) if command.flags.contains(Flags::DENYOOM));
     }
     // A later row has the error that makes clients retry, or look for another primary.
-    core.role.rejects_writes() || core.registries.restore.is_held()
+    core.role.rejects_writes() || core.registries.restore.locks(it.session.db)
 }

@@ -67,6 +67,11 @@ fn admit(
         .authorizer()
         .recheck(id, args, session, Context::TopLevel);
     permitted.map_err(|denial| session.login.user().denial_error(denial, command))?;
+    if !(session.restore.as_ref()).is_some_and(|it| it.covers(command, args, session.db)) {
+        return Err(CommandError::new(
+            "ERR This client has locked another database",
+        ));
+    }
     if transfers.is_running() {
         return Err(Cause::TryAgain.error("Slots are being migrated"));
     }

@@ -98,7 +98,7 @@ impl Engine {
         let (core, limits) = (&self.core, &self.core.node.engine_limits);
         limits.cannot_evict.store(cannot_evict(core), Relaxed);
         (limits.is_out_of_memory).store(is_out_of_memory(core), Relaxed);
-        (limits.is_restoring).store(core.registries.restore.is_held(), Relaxed);
+        (limits.is_restoring).store(core.registries.restore.locks_all(), Relaxed);
     }
 
     /// Whether [`Engine::continue_background_work`] should be called after the pending requests.

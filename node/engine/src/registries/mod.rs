@@ -65,7 +65,7 @@ pub struct ClientRegistries {
     pub since_switch: Option<RecentMessages>,
     /// Counts PUBLISH and SPUBLISH.
     pub published: u64,
-    /// BACKUP REPLAY.
+    /// BACKUP LOCK and BACKUP REPLAY.
     pub restore: RestoreLock,
     /// Suspended vector set searches.
     pub vector_searches: VectorSearches,

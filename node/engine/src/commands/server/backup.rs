@@ -1,4 +1,4 @@
-//! BACKUP, as in Redis 8.10, and BACKUP REPLAY.
+//! BACKUP, as in Redis 8.10, and BACKUP LOCK and REPLAY.
 //!
 //! START takes a snapshot, later writes are appended to an incremental AOF file (`Stage::Incrementing`), and SEAL makes
 //! the files final.
@@ -8,6 +8,7 @@ use std::fs;
 use almandine_catalog::{CommandError, Flags, Group};
 
 use super::persistence::{submit, submit_and_wait};
+use crate::clients::restore::Scope;
 use crate::commands::help;
 use crate::commands::settings::rights;
 use crate::commands::{Command, CommandResult, NodeCall, Run};
@@ -106,15 +107,30 @@ fn run_operation(call: &mut NodeCall<'_>, request: PersistenceRequest) -> Comman
     Ok(())
 }
 
-fn replay(call: &mut NodeCall<'_>) -> CommandResult {
+/// Does nothing if the client holds a lock already.
+fn acquire(call: &mut NodeCall<'_>, scope: Scope) -> CommandResult {
     if call.role.is_replica() {
         return Err(CommandError::READ_ONLY);
     }
     if call.session.restore.is_none() {
-        // `+@write` includes this command, but must not be enough to lock out all other clients.
+        // `+@write` includes BACKUP REPLAY, but must not be enough to lock out all other clients.
         rights::require(call, &["backup|start"])?;
-        call.session.restore = Some(call.registries.restore.acquire());
+        call.session.restore = Some(call.registries.restore.acquire(scope)?);
     }
+    Ok(())
+}
+
+fn lock(call: &mut NodeCall<'_>) -> CommandResult {
+    if call.session.restore.is_some() {
+        return Err(CommandError::new("ERR This client holds a lock already"));
+    }
+    acquire(call, Scope::Database(call.db))?;
+    call.reply.ok();
+    Ok(())
+}
+
+fn replay(call: &mut NodeCall<'_>) -> CommandResult {
+    acquire(call, Scope::All)?;
     if call.args.len() > 2 {
         *call.compound = Some(Compound::Recorded);
     } else {
@@ -196,6 +212,13 @@ pub(super) const BACKUP: Command = Command {
             summary: "Lists the backup files that are complete and immutable.",
             run: Run::Node(list),
             ..QUERY
+        },
+        Command {
+            name: "backup|lock",
+            flags: MUTATION.flags.union(Flags::NO_MULTI),
+            summary: "Reserves the selected database for BACKUP REPLAY. Sent by almandine restore.",
+            run: Run::Node(lock),
+            ..MUTATION
         },
         Command {
             name: "backup|replay",

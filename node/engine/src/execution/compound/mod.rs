@@ -222,12 +222,13 @@ impl Compounds<'_> {
     ) {
         let (args, db) = (queued.request.args(), session.db);
         let reply_start = out.len();
-        if let Err(denial) =
-            self.core
-                .authorizer()
-                .recheck(queued.id, args, session, Context::Multi)
-        {
-            let error = no_longer_allowed(denial);
+        let admitted = (self.core.authorizer())
+            .recheck(queued.id, args, session, Context::Multi)
+            .map_err(no_longer_allowed)
+            .and_then(|()| {
+                (self.core.registries.restore).check_nested(table::entry(queued.id), args, db)
+            });
+        if let Err(error) = admitted {
             self.core.stats.rejected(Some(queued.id), &error);
             return Reply::new(out, session.version).error(error.text_bytes());
         }

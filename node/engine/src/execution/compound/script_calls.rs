@@ -125,6 +125,7 @@ impl Compounds<'_> {
         if rules.is_read_only && flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE)) {
             return Err(READ_ONLY);
         }
+        (self.core.registries.restore).check_nested(command, args, session.db)?;
         // A script that has already written is not stopped halfway.
         if flags.contains(Flags::WRITE) && !rules.has_written {
             if let Some(reason) = self.core.node.write_error() {

@@ -5,6 +5,7 @@ mod copies;
 mod kinds;
 mod limits;
 mod neighbours;
+mod restores;
 mod sites;
 
 use almandine_tests::cluster::Plan;

@@ -1,5 +1,6 @@
 //! Fetches a snapshot as a replica would, without the stream that follows it.
 
+use std::io::{self, Read};
 use std::time::Duration;
 
 use almandine_cluster::slot::SlotSet;
@@ -8,6 +9,7 @@ use anyhow::{Error, Result, bail, ensure};
 use indicatif::ProgressBar;
 
 use super::ShardFile;
+use super::extract::extract;
 use super::sample::Sample;
 use super::scan::{Scanned, read_position, scan};
 use crate::backup::recording::{Base, Position};
@@ -74,7 +76,14 @@ impl Download {
         }
     }
 
-    pub(crate) fn save(self, dir: &Location, name: String, bar: &ProgressBar) -> Result<Saved> {
+    /// Stores the snapshot, or only `database`.
+    pub(crate) fn save(
+        self,
+        dir: &Location,
+        name: String,
+        database: Option<u32>,
+        bar: &ProgressBar,
+    ) -> Result<Saved> {
         let Download {
             mut connection,
             position,
@@ -87,16 +96,15 @@ impl Download {
             "{source} sent an invalid EOF marker"
         );
         dir.join(&name).write_with(expected_bytes, |write| {
-            // The last bytes received are held back, because they may be the marker.
-            let (mut buffer, mut held) = (vec![0; CHUNK_BYTES], 0);
-            while buffer[..held] != *marker.as_bytes() {
-                let end = held + connection.read_raw(&mut buffer[held..])?;
-                held = end.min(MARKER_LEN);
-                write(&buffer[..end - held])?;
-                buffer.copy_within(end - held..end, 0);
-                bytes += (end - held) as u64;
-                bar.inc((end - held) as u64);
+            let store = |chunk: &[u8]| {
+                bytes += chunk.len() as u64;
+                bar.inc(chunk.len() as u64);
                 bar.set_message(crate::output::bytes(bar.position()));
+                write(chunk)
+            };
+            match database {
+                Some(db) => extract(Incoming(&mut connection), db, store)?,
+                None => copy_up_to(&marker, &mut connection, store)?,
             }
             drop(connection);
             Ok(())
@@ -148,6 +156,31 @@ impl Saved {
             position: read_position(&path, bytes)?,
         };
         Ok(Base { position, file })
+    }
+}
+
+fn copy_up_to(
+    marker: &str,
+    connection: &mut Connection,
+    mut write: impl FnMut(&[u8]) -> Result<()>,
+) -> Result<()> {
+    // The last bytes received are held back, because they may be the marker.
+    let (mut buffer, mut held) = (vec![0; CHUNK_BYTES], 0);
+    while buffer[..held] != *marker.as_bytes() {
+        let end = held + connection.read_raw(&mut buffer[held..])?;
+        held = end.min(MARKER_LEN);
+        write(&buffer[..end - held])?;
+        buffer.copy_within(end - held..end, 0);
+    }
+    Ok(())
+}
+
+/// A snapshot for a reader that finds its end by itself.
+struct Incoming<'a>(&'a mut Connection);
+
+impl Read for Incoming<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read_raw(buffer).map_err(io::Error::other)
     }
 }
 

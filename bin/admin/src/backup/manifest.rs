@@ -17,6 +17,8 @@ pub(crate) const NAME: &str = "manifest.json";
 const VERSION: u32 = 1;
 /// Earlier releases would take the slots of such keys from their names, and leave most of them out.
 const VERSION_WITH_WHOLE_DATABASES: u32 = 2;
+/// Earlier releases would take it for a complete backup: they would flush all databases for it, and prune complete ones.
+const VERSION_OF_ONE_DATABASE: u32 = 3;
 /// Enough for one file per slot.
 const SIZE_MAX: u64 = 16 << 20;
 
@@ -25,6 +27,9 @@ pub(crate) struct Manifest {
     format_version: u32,
     /// When the backup started, in Unix seconds.
     pub(crate) started_at: u64,
+    /// The only database that the files have, after `backup --db`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) database: Option<u32>,
     pub(crate) files: Vec<ShardFile>,
     /// Missing if the user was not allowed to read them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -66,23 +71,28 @@ impl ShardFile {
 }
 
 impl Manifest {
-    pub(crate) fn has_whole_databases(&self) -> bool {
-        self.format_version == VERSION_WITH_WHOLE_DATABASES
+    pub(crate) fn may_have_whole_databases(&self) -> bool {
+        self.format_version >= VERSION_WITH_WHOLE_DATABASES
     }
 
     pub(super) fn new(
         started_at: u64,
+        database: Option<u32>,
         files: Vec<ShardFile>,
         settings: Option<Settings>,
         origin: Origin,
         sample: Sample,
     ) -> Manifest {
         Manifest {
-            format_version: match files.iter().any(|it| it.has_whole_databases) {
-                true => VERSION_WITH_WHOLE_DATABASES,
-                false => VERSION,
+            format_version: match database {
+                Some(_) => VERSION_OF_ONE_DATABASE,
+                None if files.iter().any(|it| it.has_whole_databases) => {
+                    VERSION_WITH_WHOLE_DATABASES
+                }
+                None => VERSION,
             },
             started_at,
+            database,
             files,
             settings,
             origin: Some(origin),
@@ -152,10 +162,14 @@ impl Manifest {
         }
         let Header { format_version } = serde_json::from_slice(text)?;
         ensure!(
-            (VERSION..=VERSION_WITH_WHOLE_DATABASES).contains(&format_version),
-            "it has format version {format_version}, and this release reads versions up to {VERSION_WITH_WHOLE_DATABASES}"
+            (VERSION..=VERSION_OF_ONE_DATABASE).contains(&format_version),
+            "it has format version {format_version}, and this release reads versions up to {VERSION_OF_ONE_DATABASE}"
         );
         let manifest: Manifest = serde_json::from_slice(text)?;
+        ensure!(
+            manifest.database.is_some() == (format_version == VERSION_OF_ONE_DATABASE),
+            "its format version does not agree with its field `database`"
+        );
         let mut covered = SlotSet::default();
         for file @ ShardFile { name, slots, .. } in &manifest.files {
             file.check_name()?;
@@ -187,7 +201,8 @@ mod tests {
     #[test]
     fn rejects_newer_versions_paths_gaps_and_overlaps() {
         for (from, to, reason) in [
-            (":1,\"started_at\"", ":3,\"x\"", "format version 3"),
+            (":1,\"started_at\"", ":4,\"x\"", "format version 4"),
+            (":1,\"started_at\"", ":3,\"started_at\"", "`database`"),
             ("a.rdb", "../a.rdb", "plain file name"),
             ("99", "98", "only 16383"),
             ("99", "100", "repeats"),

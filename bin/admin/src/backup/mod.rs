@@ -1,6 +1,7 @@
 //! `almandine backup`: copies a snapshot of every shard into a directory or a bucket.
 
 mod download;
+mod extract;
 mod manifest;
 mod origin;
 pub(crate) mod recording;
@@ -17,6 +18,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, Result, ensure};
 
 pub(crate) use self::download::Download;
+pub(crate) use self::extract::ONLY_DATABASE;
 pub(crate) use self::manifest::{Manifest, ShardFile};
 pub(crate) use self::origin::Origin;
 use self::recording::Base;
@@ -26,7 +28,7 @@ pub(crate) use self::series::{Retention, Series, Stored};
 pub(crate) use self::settings::Settings;
 use self::snapshots::Preference;
 use crate::client::{Connector, Target, in_parallel};
-use crate::deployment::{Deployment, Node, Ownership, Retry};
+use crate::deployment::{Deployment, Mode, Node, Ownership, Retry, optional};
 use crate::store::{CLAIM, Location};
 use crate::{interrupt, output};
 
@@ -35,6 +37,9 @@ pub struct Flags {
     /// A directory, or an s3://, gs:// or az:// URL. It must be empty, unless it holds a series (--keep, --keep-for, --follow)
     #[arg(value_name = "DIR|URL")]
     destination: PathBuf,
+    /// Back up only this database, without function libraries, users and settings
+    #[arg(long, value_name = "NUMBER", conflicts_with = "action")]
+    db: Option<u32>,
     #[command(flatten)]
     retention: Retention,
     /// Keep recording all writes, for `restore --until`
@@ -77,7 +82,7 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     }
     let is_series = flags.follow || flags.retention.is_set();
     let dir = if is_series {
-        Series::next(&root)
+        Series::check_uniform(&root, flags.db).and_then(|()| Series::next(&root))
     } else {
         check_unused(&root).map(|()| root.clone())
     };
@@ -95,8 +100,11 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     if deployment.follows_external_primary() && !deployment.primaries().all(is_linked) {
         output::notice("warning: a link to the source is down, so the data may be stale");
     }
+    if let Some(db) = flags.db {
+        check_database(&connector, &deployment, db)?;
+    }
     if flags.dry_run {
-        return dry_run(&connector, &deployment, &dir);
+        return dry_run(&connector, &deployment, &dir, flags.db);
     }
     let preference = if flags.prefer_replica {
         Preference::Replica
@@ -106,6 +114,7 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     let source = Source {
         connector,
         preference,
+        database: flags.db,
     };
     if flags.follow {
         return recording::follow(&source, deployment, &root, flags.every, flags.retention);
@@ -123,17 +132,40 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
         .context("the backup is complete, but older ones remain")
 }
 
-fn dry_run(connector: &Connector, deployment: &Deployment, dir: &Location) -> Result<()> {
+/// Fails if the deployment has no such database. A user that may not read `databases` gets an empty backup instead.
+fn check_database(connector: &Connector, deployment: &Deployment, db: u32) -> Result<()> {
+    let count = match deployment.primaries().next() {
+        Some(primary) if deployment.mode != Mode::Cluster => {
+            let value = optional(connector.connect(&primary.address)?.parameter("databases"))?;
+            value.and_then(|it| it.parse().ok()).unwrap_or(usize::MAX)
+        }
+        _ => deployment.database_count(),
+    };
+    ensure!((db as usize) < count, "the deployment has no database {db}");
+    Ok(())
+}
+
+fn dry_run(
+    connector: &Connector,
+    deployment: &Deployment,
+    dir: &Location,
+    db: Option<u32>,
+) -> Result<()> {
     deployment.check_all_slots_readable()?;
     for primary in deployment.primaries() {
         Ownership::read(connector, &primary.address, deployment.mode)?;
         Download::check_permitted(connector, &primary.address)?;
     }
-    Settings::read(connector, deployment)?;
+    let (keys, place) = if let Some(db) = db {
+        (deployment.keys_in(db as usize), format!("database {db}"))
+    } else {
+        Settings::read(connector, deployment)?;
+        let shards = output::count(deployment.primaries().count(), "shard");
+        (deployment.keys(), shards)
+    };
     output::line(format!(
-        "Would back up {} of {} to {dir}.",
-        output::count(deployment.keys(), "key"),
-        output::count(deployment.primaries().count(), "shard")
+        "Would back up {} of {place} to {dir}.",
+        output::count(keys, "key")
     ));
     Ok(())
 }
@@ -143,6 +175,8 @@ fn dry_run(connector: &Connector, deployment: &Deployment, dir: &Location) -> Re
 pub(crate) struct Source {
     pub(crate) connector: Connector,
     preference: Preference,
+    /// The only database to copy.
+    database: Option<u32>,
 }
 
 impl Source {
@@ -150,27 +184,27 @@ impl Source {
     pub(crate) fn back_up(&self, deployment: &Deployment, dir: &Location) -> Result<Vec<Base>> {
         let incomplete = || format!("the backup in {dir} is incomplete");
         let started_at = SystemTime::UNIX_EPOCH.elapsed()?.as_secs();
-        let settings = Settings::read(&self.connector, deployment).with_context(incomplete)?;
+        let settings = match self.database {
+            Some(_) => None,
+            None => Settings::read(&self.connector, deployment).with_context(incomplete)?,
+        };
         let origin = self.read_origin(deployment).with_context(incomplete)?;
         let mut sample = Sample::default();
-        let bases = snapshots::copy(
-            dir,
-            &self.connector,
-            deployment.clone(),
-            self.preference,
-            &mut sample,
-        )
-        .with_context(incomplete)?;
+        let bases = snapshots::copy(dir, self, deployment, &mut sample).with_context(incomplete)?;
         let manifest = Manifest::new(
             started_at,
+            self.database,
             bases.iter().map(|it| it.file.clone()).collect(),
             settings,
             origin,
             sample,
         );
         manifest.write(dir).with_context(incomplete)?;
-        self.announce(deployment, "snapshot");
-        report(dir, &manifest.files);
+        // The backup of one database must not silence the alert about the deployment's backups.
+        if self.database.is_none() {
+            self.announce(deployment, "snapshot");
+        }
+        report(dir, &manifest);
         Ok(bases)
     }
 
@@ -232,7 +266,11 @@ fn check_unused(dir: &Location) -> Result<()> {
     Ok(())
 }
 
-fn report(dir: &Location, files: &[ShardFile]) {
+fn report(dir: &Location, manifest: &Manifest) {
+    let (files, only) = (
+        &manifest.files,
+        manifest.database.map(|db| format!(" of database {db}")),
+    );
     let rows = files.iter().map(|file| {
         vec![
             file.name.clone(),
@@ -248,7 +286,7 @@ fn report(dir: &Location, files: &[ShardFile]) {
     ));
     output::line(format!(
         "Backed up {} ({}) to {}.",
-        output::count(files.iter().map(|file| file.keys).sum::<u64>(), "key"),
+        output::count(manifest.keys(), "key") + &only.unwrap_or_default(),
         output::bytes(files.iter().map(|file| file.bytes).sum()),
         dir
     ));

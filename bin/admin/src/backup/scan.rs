@@ -10,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use indicatif::ProgressBar;
 use sha2::{Digest, Sha256};
 
+use super::extract::HISTORY_PREFIX;
 use super::recording::Position;
 use crate::store::Location;
 
@@ -50,7 +51,7 @@ pub(super) fn read_position(path: &Location, bytes: u64) -> Result<Option<Positi
     // An item after the header may be cut off.
     while let Ok(Some(Item::Aux { name, value })) = reader.next_item() {
         let value = String::from_utf8_lossy(value).into_owned();
-        match name {
+        match name.strip_prefix(HISTORY_PREFIX.as_bytes()).unwrap_or(name) {
             b"repl-id" => id = value,
             b"repl-history" => history = Some(value),
             b"repl-offset" => {

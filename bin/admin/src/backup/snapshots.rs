@@ -10,6 +10,7 @@ use almandine_cluster::slot::SlotSet;
 use anyhow::{Context, Result, ensure};
 use indicatif::ProgressBar;
 
+use super::Source;
 use super::download::{Download, Saved};
 use super::sample::Sample;
 use crate::backup::recording::Base;
@@ -31,22 +32,34 @@ pub(crate) enum Preference {
 /// Returns the verified files, and adds their keys to `sample`.
 pub(super) fn copy(
     dir: &Location,
-    connector: &Connector,
-    deployment: Deployment,
-    preference: Preference,
+    source: &Source,
+    deployment: &Deployment,
     sample: &mut Sample,
 ) -> Result<Vec<Base>> {
+    let home_in = |it: &Deployment| it.homes().get(source.database? as usize);
+    let home = home_in(deployment);
     let backup = Backup {
         dir,
-        connector,
-        deployment,
-        preference,
-        missing: SlotSet::full(),
+        connector: &source.connector,
+        deployment: deployment.clone(),
+        preference: source.preference,
+        database: source.database,
+        missing: home.map_or_else(SlotSet::full, |slot| SlotSet::from_iter([slot])),
         snapshots: Vec::new(),
         started: 0,
         bar: output::spinner("Copying"),
     };
-    let snapshots = backup.fetch_all()?;
+    let mut snapshots = backup.fetch_all()?;
+    if home.is_some() {
+        ensure!(
+            home_in(&deployment.refresh(&source.connector)?) == home,
+            "the database has changed its kind"
+        );
+        // One file has all keys of a whole database.
+        for snapshot in &mut snapshots {
+            snapshot.slots = SlotSet::full();
+        }
+    }
     let bytes = snapshots.iter().map(|it| it.file.bytes).sum();
     let bar = output::progress("Verifying", bytes, Unit::Bytes);
     snapshots
@@ -64,6 +77,8 @@ struct Backup<'a> {
     dir: &'a Location,
     connector: &'a Connector,
     preference: Preference,
+    /// The only database to keep.
+    database: Option<u32>,
     deployment: Deployment,
     /// The slots that no snapshot covers yet.
     missing: SlotSet,
@@ -151,7 +166,7 @@ impl Backup<'_> {
             before.incarnation == after.incarnation && !slots.is_empty(),
             "the slots of {address} keep changing"
         );
-        let file = download.save(self.dir, name, &self.bar)?;
+        let file = download.save(self.dir, name, self.database, &self.bar)?;
         Ok(Snapshot { file, slots })
     }
 

@@ -23,7 +23,8 @@ impl Loader {
         self.flush()?;
         let _spinner = output::spinner("Waiting for replicas and disks");
         self.refresh()?;
-        self.on_each_primary(await_shard)?;
+        let db = self.only_database();
+        self.on_each_primary(|connection, primary, all| await_shard(connection, primary, all, db))?;
         for node in self
             .deployment
             .nodes
@@ -47,13 +48,22 @@ pub(super) fn has_aof(node: &Node) -> bool {
     node.number("aof_enabled") == Some(1)
 }
 
-fn await_shard(connection: &mut Connection, primary: &Node, deployment: &Deployment) -> Result<()> {
+/// `only` is the one database that has been written, if there is one.
+fn await_shard(
+    connection: &mut Connection,
+    primary: &Node,
+    deployment: &Deployment,
+    only: Option<u32>,
+) -> Result<()> {
     // WAIT covers only the stream up to this connection's last write, and keys may also have arrived through an
     // earlier connection, a failover or a migration. Writing a marker extends it to the entire stream.
     let homes = deployment.homes();
     let is_served = |db: &usize| homes.get(*db).is_none_or(|it| primary.slots.contains(it));
-    match (0..deployment.database_count()).find(is_served) {
-        // All databases are whole, and on other shards.
+    let mut written = only.map_or(0..deployment.database_count(), |db| {
+        db as usize..db as usize + 1
+    });
+    match written.find(is_served) {
+        // All of them are whole, and on other shards.
         None => return Ok(()),
         Some(0) => {}
         Some(db) => drop(connection.call(&["SELECT", &db.to_string()])?),

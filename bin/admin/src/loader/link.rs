@@ -27,6 +27,15 @@ impl Link {
         Ok(Link { connection, db: 0 })
     }
 
+    /// SELECT is not pipelined: if it failed, the requests after it would change the wrong database.
+    pub(super) fn select(&mut self, db: u32) -> Result<()> {
+        if self.db != db {
+            self.connection.call(&["SELECT", &db.to_string()])?;
+            self.db = db;
+        }
+        Ok(())
+    }
+
     /// Returns the replies to each job, once the connected replicas have its writes. Jobs should be sorted by database.
     pub(super) fn execute(
         &mut self,
@@ -35,12 +44,7 @@ impl Link {
     ) -> Result<Vec<Vec<Value>>> {
         let mut replies = Vec::with_capacity(jobs.len());
         for jobs in jobs.chunk_by(|a, b| a.db == b.db) {
-            let db = only_db.unwrap_or(jobs[0].db);
-            // SELECT is not pipelined: if it failed, the requests after it would change the wrong database.
-            if self.db != db {
-                self.connection.call(&["SELECT", &db.to_string()])?;
-                self.db = db;
-            }
+            self.select(only_db.unwrap_or(jobs[0].db))?;
             let mut all = self
                 .connection
                 .pipeline(jobs.iter().flat_map(|job| job.requests()), WINDOW_BYTES)?

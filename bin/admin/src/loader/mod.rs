@@ -72,6 +72,32 @@ impl Loader {
         self.limits.only_database = Some(db);
     }
 
+    pub(crate) fn only_database(&self) -> Option<u32> {
+        self.limits.only_database
+    }
+
+    /// Returns the request that empties the database of [`Loader::use_database`], or else all. It frees the keys in the
+    /// background, so that a large node does not stall.
+    fn deletion(&self) -> [&'static [u8]; 2] {
+        let name = self.only_database().map_or("FLUSHALL", |_| "FLUSHDB");
+        [name.as_bytes(), b"ASYNC"]
+    }
+
+    /// Empties the database of [`Loader::use_database`], or else all.
+    pub(crate) fn delete_keys(&mut self) -> Result<()> {
+        let (request, db) = (self.deletion(), self.only_database());
+        self.on_each_primary(|connection, primary, deployment| {
+            if holds_database(deployment, primary, db) {
+                if let Some(db @ 1..) = db {
+                    connection.call(&["SELECT", &db.to_string()])?;
+                }
+                connection.call(&request)?;
+            }
+            Ok(())
+        })
+        .map(drop)
+    }
+
     /// Queues a job whose replies matter only if they are errors.
     pub(crate) fn write(&mut self, job: Job) -> Result<()> {
         self.queued_bytes += job.size();
@@ -238,6 +264,12 @@ impl Loader {
         }
         Ok(())
     }
+}
+
+/// Whether the shard of `primary` can have keys of `db`. `None` stands for all databases.
+pub(crate) fn holds_database(deployment: &Deployment, primary: &Node, db: Option<u32>) -> bool {
+    let home = db.and_then(|db| deployment.homes().get(db as usize));
+    home.is_none_or(|slot| primary.slots.contains(slot))
 }
 
 fn first_error(replies: &[Value]) -> Option<String> {

@@ -9,13 +9,14 @@ use almandine_cluster::topology::Homes;
 use anyhow::{Context, Result, bail, ensure};
 
 use super::link::Link;
-use super::{BATCH_BYTES, Job, Loader, first_error};
+use super::{BATCH_BYTES, Job, Loader, first_error, holds_database};
 use crate::client::{Connector, in_parallel};
 use crate::deployment::Mode;
 use crate::deployment::Ownership;
 use crate::output;
 
 const REPLAY: [&str; 2] = ["BACKUP", "REPLAY"];
+const LOCK: [&str; 2] = ["BACKUP", "LOCK"];
 /// Further conflicts are only counted.
 const NAMED_CONFLICTS_MAX: u64 = 1000;
 
@@ -31,7 +32,8 @@ struct Shard {
     queue: Vec<Job>,
 }
 
-/// While this exists, the target expires no keys and refuses the writes of other clients.
+/// While this exists, the target expires no keys and refuses the writes of other clients. After
+/// [`Loader::use_database`], that applies to the one database only.
 pub(crate) struct Replayer {
     connector: Connector,
     mode: Mode,
@@ -44,8 +46,9 @@ pub(crate) struct Replayer {
 
 impl Replayer {
     pub(crate) fn start(loader: &Loader) -> Result<Self> {
-        let mut shards = Vec::new();
-        for primary in loader.deployment.primaries() {
+        let (mut shards, db) = (Vec::new(), loader.only_database());
+        let primaries = loader.deployment.primaries();
+        for primary in primaries.filter(|it| holds_database(&loader.deployment, it, db)) {
             let ownership =
                 Ownership::read(&loader.connector, &primary.address, loader.deployment.mode)?;
             ensure!(
@@ -53,9 +56,11 @@ impl Replayer {
                 "the slots of {primary} are changing"
             );
             let mut link = Link::open(&loader.connector, &primary.address)?;
+            link.select(db.unwrap_or(0))?;
+            let lock = db.map_or(REPLAY, |_| LOCK);
             link.connection
-                .call(&REPLAY)
-                .context("the target refuses BACKUP REPLAY")?;
+                .call(&lock)
+                .with_context(|| format!("the target refuses {}", lock.join(" ")))?;
             shards.push(Shard {
                 link,
                 ownership,
@@ -87,6 +92,13 @@ impl Replayer {
             self.flush()?;
         }
         Ok(())
+    }
+
+    /// Like [`Loader::delete_keys`], which the lock would refuse.
+    pub(crate) fn delete_keys(&mut self, loader: &Loader) -> Result<()> {
+        let mut job = Job::new(loader.only_database().unwrap_or(0), b"");
+        job.push(&loader.deletion());
+        self.broadcast(&job)
     }
 
     /// Runs a command without keys on every shard.

@@ -1,5 +1,6 @@
 //! `almandine restore`: writes a backup or RDB files into a running deployment of any shape.
 
+mod checks;
 mod code;
 mod command;
 mod history;
@@ -7,43 +8,48 @@ mod indexes;
 mod inventory;
 mod requests;
 mod source;
+mod stream;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::thread;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use almandine_cluster::slot::{Slot, SlotSet};
-use almandine_cluster::topology::Homes;
 use almandine_protocol::Value;
 use almandine_storage::formats::rdb::Item;
 use anyhow::{Context, Result, bail, ensure};
 
+use self::checks::{check_capacity, check_result, keys_in, not_empty};
 use self::code::Existing;
 pub use self::command::{CommandLookup, RecordedCommand};
 use self::history::History;
 use self::inventory::Inventory;
-use self::source::Source;
+use self::source::{OneDatabase, Source};
 use crate::backup::recording::{Playback, Until};
 use crate::backup::{Origin, Series, Settings};
 use crate::client::{Connector, Fields, Target};
-use crate::deployment::{Deployment, Mode, Node, POLL_INTERVAL};
+use crate::deployment::{Deployment, Mode, POLL_INTERVAL};
 use crate::interrupt;
-use crate::loader::{Job, KindFlags, Loader, Plan, Replayer, SourceKinds};
+use crate::loader::{KindFlags, Loader, Plan, Replayer, SourceKinds};
 use crate::output;
 use crate::store::Location;
 
-/// The primaries are not counted at the same instant, so one count can miss slots that are changing owner.
-const COUNT_ATTEMPTS: usize = 10;
-/// Frees the keys in the background, so that a large node does not stall.
-const FLUSH: &[&[u8]] = &[b"FLUSHALL", b"ASYNC"];
+/// How long the restore of one database waits for the memory of its flushed keys.
+const FREEING_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
     /// A backup or a series of them, or RDB files of Almandine, Redis or Valkey; also as s3://, gs:// or az:// URLs
     #[arg(value_name = "DIR|FILE|URL", required = true)]
     paths: Vec<PathBuf>,
-    /// First delete all keys and function libraries of the target
+    /// Restore only this database, and leave all others and the function libraries alone
+    #[arg(long, value_name = "NUMBER", conflicts_with = "settings")]
+    db: Option<u32>,
+    /// Write the keys of --db to this database
+    #[arg(long, value_name = "NUMBER", requires = "db", conflicts_with = "slots")]
+    into_db: Option<u32>,
+    /// First delete all keys and function libraries of the target; for one database, only its keys
     #[arg(long, conflicts_with = "replace")]
     flush: bool,
     /// Overwrite keys and libraries of the same name, and keep the rest
@@ -70,6 +76,12 @@ pub struct Flags {
     target: Target,
 }
 
+impl Flags {
+    fn needs_empty_target(&self) -> bool {
+        !self.flush && !self.replace
+    }
+}
+
 fn parse_slots(text: &str) -> Result<SlotSet> {
     let mut slots = SlotSet::default();
     for range in text.split([',', ' ']).filter(|it| !it.is_empty()) {
@@ -93,7 +105,7 @@ struct Contents {
 }
 
 impl Contents {
-    fn summary(&self) -> String {
+    fn summary(&self, target: &Deployment) -> String {
         let keys = match &self.history {
             Some(history) => format!(
                 "the keys as of {} ({})",
@@ -102,10 +114,14 @@ impl Contents {
             ),
             None => output::count(self.inventory.live, "key"),
         };
+        if let Some(OneDatabase { from, to }) = self.source.database {
+            return format!("{keys} of database {from} into database {to}");
+        }
+        let shards = output::count(target.primaries().count(), "shard");
         match self.inventory.code.libraries().len() {
-            0 => keys,
-            1 => format!("{keys} and 1 function library"),
-            count => format!("{keys} and {count} function libraries"),
+            0 => format!("{keys} into {shards}"),
+            1 => format!("{keys} and 1 function library into {shards}"),
+            count => format!("{keys} and {count} function libraries into {shards}"),
         }
     }
 }
@@ -117,12 +133,11 @@ pub(crate) fn run(flags: &Flags, lookup: CommandLookup) -> Result<()> {
         prepare(flags, &connector, lookup).context("nothing was changed")?;
     describe(flags, &contents)?;
     let before = loader.deployment().clone();
-    let summary = format!(
-        "{} into {}",
-        contents.summary(),
-        output::count(before.primaries().count(), "shard")
-    );
-    let deleted = (flags.flush && before.keys() > 0).then(|| output::count(before.keys(), "key"));
+    let (summary, db) = (contents.summary(&before), contents.source.target_db());
+    let deleted = (flags.flush && keys_in(&before, db) > 0).then(|| {
+        let place = db.map(|db| format!(" of database {db}"));
+        output::count(keys_in(&before, db), "key") + &place.unwrap_or_default()
+    });
     if flags.dry_run {
         let deletion = deleted
             .map(|keys| format!("delete {keys}, then "))
@@ -149,7 +164,7 @@ pub(crate) fn run(flags: &Flags, lookup: CommandLookup) -> Result<()> {
     };
     interrupt::explain(format!("The target is partly restored; {remedy}."));
     write(flags, &connector, &contents, &mut loader)
-        .and_then(|()| check_result(&connector, &before, &contents))
+        .and_then(|()| check_result(flags, &connector, &before, &contents))
         .with_context(|| format!("the restore is incomplete ({remedy})"))?;
     output::line(format!("Restored {summary}."));
     // Last, so that applications cannot log in while keys are missing.
@@ -182,11 +197,18 @@ fn hold_later_backup(
 /// Names the file that is damaged or missing.
 pub fn check_backup(dir: &Path) -> Result<String> {
     let mut keys = 0_u64;
-    Source::open(&[dir.to_owned()])?.read("Checking", |_, item| {
+    let mut source = Source::open(&[dir.to_owned()])?;
+    source.choose_database(None, None)?;
+    source.read("Checking", |_, item| {
         keys += u64::from(matches!(item, Item::Entry(_)));
         Ok(())
     })?;
-    Ok(format!("backup with {}", output::count(keys, "key")))
+    let only = source.target_db().map(|db| format!(" of database {db}"));
+    Ok(format!(
+        "backup{} with {}",
+        only.unwrap_or_default(),
+        output::count(keys, "key")
+    ))
 }
 
 fn prepare(
@@ -206,17 +228,9 @@ fn prepare(
         !flags.settings || source.settings().is_some(),
         "the backup has no settings"
     );
-    let must_be_empty = !flags.flush && !flags.replace;
-    let connect = || {
-        let loader = Loader::connect(connector, &connector.seed)?;
-        let keys = loader.deployment().keys();
-        ensure!(
-            keys == 0 || !must_be_empty,
-            not_empty(flags, &output::count(keys, "key"))
-        );
-        Ok(loader)
-    };
-    let (limits, homes) = connect().map(|it| {
+    source.choose_database(flags.db, flags.into_db)?;
+    let db = source.target_db();
+    let (limits, homes) = connect(flags, connector, db).map(|it| {
         let target = it.deployment();
         (
             it.limits(),
@@ -228,10 +242,10 @@ fn prepare(
     }
     let mut inventory = Inventory::take(&source, limits)?;
     let history = playback
-        .map(|it| History::read(it, &mut inventory, lookup))
+        .map(|it| History::read(it, &source, &mut inventory, lookup))
         .transpose()?;
     // Reading the files can take minutes, in which the target may have changed.
-    let mut loader = connect()?;
+    let mut loader = connect(flags, connector, db)?;
     let kinds = plan_kinds(flags, &source, &inventory, loader.deployment())?;
     let (homes, mode) = (kinds.homes(loader.deployment())?, loader.deployment().mode);
     if mode == Mode::Cluster {
@@ -239,17 +253,19 @@ fn prepare(
         inventory.warn_of_cross_slot_rules(&homes);
     }
     if let Some(history) = &history {
-        history.check((mode == Mode::Cluster).then_some(&homes), limits)?;
+        let warnings = history.check((mode == Mode::Cluster).then_some(&homes), limits)?;
+        inventory.warnings.extend(warnings);
         history.check_commands(&mut loader)?;
     }
-    if must_be_empty && !inventory.code.libraries().is_empty() {
+    if flags.needs_empty_target() && !inventory.code.libraries().is_empty() {
         let lists = loader.broadcast(&[b"FUNCTION", b"LIST"])?;
         ensure!(
             lists.iter().all(|list| *list == Value::Array(Vec::new())),
-            not_empty(flags, "function libraries")
+            not_empty(flags, db, "function libraries")
         );
     }
-    check_capacity(loader.deployment(), &inventory, &homes)?;
+    let warnings = check_capacity(flags, loader.deployment(), &inventory, &homes, db)?;
+    inventory.warnings.extend(warnings);
     Ok((
         Contents {
             source,
@@ -261,20 +277,22 @@ fn prepare(
     ))
 }
 
-fn check_capacity(target: &Deployment, inventory: &Inventory, homes: &Homes) -> Result<()> {
-    for primary in target.primaries() {
-        let needed = inventory.bytes_in(&primary.slots, homes);
-        if let Some(limit) = primary.capacity().filter(|limit| *limit < needed) {
-            bail!(
-                "{} would receive {}, but its {} is {}",
-                primary.address,
-                output::bytes(needed),
-                primary.capacity_name(),
-                output::bytes(limit)
-            );
-        }
+/// Connects to a target that may be written. `db` is the only database that changes, if there is one.
+fn connect(flags: &Flags, connector: &Connector, db: Option<u32>) -> Result<Loader> {
+    let mut loader = Loader::connect(connector, &connector.seed)?;
+    if let Some(db) = db {
+        ensure!(
+            (db as usize) < loader.limits().databases,
+            "the target has no database {db}; choose another with --into-db, or raise databases or cluster-databases"
+        );
+        loader.use_database(db);
     }
-    Ok(())
+    let keys = keys_in(loader.deployment(), db);
+    ensure!(
+        keys == 0 || !flags.needs_empty_target(),
+        not_empty(flags, db, &output::count(keys, "key"))
+    );
+    Ok(loader)
 }
 
 /// A file without a manifest may be one shard's, so it does not count as a single server's.
@@ -291,21 +309,16 @@ fn plan_kinds(
             false => SourceKinds::Cluster(homes.clone()),
         };
     let sizes = inventory.databases.iter().map(|(&db, it)| (db, it.bytes()));
-    let mut sizes = BTreeMap::from_iter(homes.iter().map(|(db, _)| (db, 0)).chain(sizes));
-    sizes.retain(|_, _| flags.slots.is_none());
-    let copies = sizes.into_iter().map(|(db, bytes)| (db, db, bytes));
-    flags.kinds.plan(&kinds, copies, target, flags.flush)
-}
-
-fn not_empty(flags: &Flags, contents: &str) -> String {
-    let advice = match (flags.until, &flags.slots) {
-        (Some(_), _) => "pass --flush to empty it first",
-        (_, Some(_)) => "pass --replace to overwrite keys of the same name in those slots",
-        _ => {
-            "pass --flush to empty it first, or --replace to merge. Both roll back every shard: to refill only a lost one, pass --slots RANGES --replace"
+    let sizes = BTreeMap::from_iter(homes.iter().map(|(db, _)| (db, 0)).chain(sizes));
+    let mut copies = match source.database {
+        Some(OneDatabase { from, to }) => {
+            let (from, to) = (from as usize, to as usize);
+            vec![(from, to, sizes.get(&to).copied().unwrap_or(0))]
         }
+        None => Vec::from_iter(sizes.into_iter().map(|(db, bytes)| (db, db, bytes))),
     };
-    format!("the target has {contents}; {advice}")
+    copies.retain(|_| flags.slots.is_none());
+    (flags.kinds).plan(&kinds, copies.into_iter(), target, flags.flush)
 }
 
 fn describe(
@@ -333,7 +346,13 @@ fn describe(
             output::count(inventory.expired, "expired key")
         ));
     }
-    if !flags.settings && source.settings().is_some_and(Settings::is_worth_restoring) {
+    if let Some(OneDatabase { from, .. }) = source.database {
+        if inventory.databases.is_empty() {
+            output::line(format!(
+                "warning: the backup has no keys in database {from}"
+            ));
+        }
+    } else if !flags.settings && source.settings().is_some_and(Settings::is_worth_restoring) {
         output::line("Leaving out its users and settings; --settings includes them.");
     }
     for (file, name) in inventory.code.conflicts() {
@@ -360,24 +379,25 @@ fn write(
         None => Existing::Overwrite,
     };
     // The libraries go first, so that a bad one costs no keys.
-    contents.inventory.code.load(loader, existing)?;
+    if contents.source.has_code() {
+        contents.inventory.code.load(loader, existing)?;
+    }
+    let db = contents.source.target_db();
     if let Some(history) = &contents.history {
         let mut replayer = Replayer::start(loader)?;
         if flags.flush {
-            let mut job = Job::new(0, b"");
-            job.push(FLUSH);
-            replayer.broadcast(&job)?;
+            replayer.delete_keys(loader)?;
             await_freed(loader)?;
         }
         ensure!(
-            loader.deployment().refresh(connector)?.keys() == 0,
+            keys_in(&loader.deployment().refresh(connector)?, db) == 0,
             "a client has written to the target"
         );
         loader.make_whole(&contents.kinds)?;
         history.replay(&contents.source, replayer, loader)?;
     } else {
         if flags.flush {
-            loader.broadcast(FLUSH)?;
+            loader.delete_keys()?;
             await_freed(loader)?;
         }
         loader.make_whole(&contents.kinds)?;
@@ -387,18 +407,23 @@ fn write(
         })?;
     }
     loader.flush()?;
-    let existing = if flags.flush || flags.replace {
-        existing
-    } else {
+    let existing = if flags.needs_empty_target() {
         Existing::Keep
+    } else {
+        existing
     };
-    contents.inventory.indexes.create(loader, existing)?;
+    // Search indexes cover database 0.
+    if db.is_none_or(|db| db == 0) {
+        contents.inventory.indexes.create(loader, existing)?;
+    }
     loader.finish()
 }
 
 /// Waits until the memory of flushed keys is available.
 fn await_freed(loader: &mut Loader) -> Result<()> {
     let _spinner = output::spinner("Deleting");
+    // The applications in other databases may never stop deleting.
+    let deadline = loader.only_database().map(|_| Instant::now() + FREEING_MAX);
     let is_freeing =
         |info: String| Fields::parse(&info).number("lazyfree_pending_objects") > Some(0);
     while loader
@@ -406,42 +431,9 @@ fn await_freed(loader: &mut Loader) -> Result<()> {
         .iter()
         .filter_map(Value::text)
         .any(is_freeing)
+        && deadline.is_none_or(|it| Instant::now() < it)
     {
         thread::sleep(POLL_INTERVAL);
     }
     Ok(())
-}
-
-/// Fails if the target has dropped keys that it acknowledged.
-fn check_result(connector: &Connector, before: &Deployment, contents: &Contents) -> Result<()> {
-    let inventory = &contents.inventory;
-    let has_ttls = contents.history.is_some() || inventory.permanent < inventory.live;
-    // A cache beside the restored keys evicts all the time.
-    let may_evict_them = |node: &&Node| {
-        let policy = node.get("maxmemory_policy").unwrap_or_default();
-        has_ttls || !policy.starts_with("volatile-")
-    };
-    let mut found = 0;
-    for _ in 0..COUNT_ATTEMPTS {
-        let after = before.refresh(connector)?;
-        for node in after.nodes.iter().filter(may_evict_them) {
-            let earlier = before
-                .by_id(&node.id)
-                .and_then(|node| node.number("evicted_keys"));
-            ensure!(
-                node.number("evicted_keys") <= earlier.or(Some(0)),
-                "{} has evicted keys; raise its maxmemory",
-                node.address
-            );
-        }
-        found = after.keys();
-        if found >= inventory.permanent {
-            return Ok(());
-        }
-        thread::sleep(POLL_INTERVAL);
-    }
-    bail!(
-        "the target has {found} keys instead of at least {}; a node failed, or a client deleted keys",
-        inventory.permanent
-    )
 }

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::Homes;
-use almandine_storage::formats::rdb::{Entry, Item};
+use almandine_storage::formats::rdb::{self, Entry, Item};
 use anyhow::{Context, Result, ensure};
 
 use crate::backup::Settings;
-use crate::backup::{Manifest, Series, ShardFile, scan};
+use crate::backup::{Manifest, ONLY_DATABASE, Series, ShardFile, scan};
 use crate::output::{self, Unit};
 use crate::store::Location;
 
@@ -21,6 +21,16 @@ pub(super) struct Source {
     /// For a recording, the whole databases at the chosen time. They replace those of the files.
     pub(super) homes: Option<Homes>,
     pub(super) selection: Option<Selection>,
+    pub(super) database: Option<OneDatabase>,
+}
+
+/// The only database to restore.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct OneDatabase {
+    /// Its number in the files.
+    pub(super) from: u32,
+    /// Its number in the target.
+    pub(super) to: u32,
 }
 
 /// The keys that a cluster with these whole databases keeps in these slots.
@@ -108,6 +118,7 @@ impl Source {
                 dir: Some(backup.dir.clone()),
                 homes: None,
                 selection: None,
+                database: None,
             });
         }
         Ok(Source {
@@ -119,6 +130,7 @@ impl Source {
             dir: None,
             homes: None,
             selection: None,
+            database: None,
         })
     }
 
@@ -126,10 +138,65 @@ impl Source {
         self.manifest.as_ref()?.settings.as_ref()
     }
 
+    /// Limits the restore to `db`, or to the only database of the backup.
+    pub(super) fn choose_database(&mut self, db: Option<u32>, into: Option<u32>) -> Result<()> {
+        let only = self.manifest.as_ref().and_then(|it| it.database);
+        if let Some(only) = only {
+            ensure!(
+                db.is_none_or(|db| db == only),
+                "the backup has only database {only}; to restore it into another, pass --db {only} --into-db NUMBER"
+            );
+        }
+        self.database = db.or(only).map(|from| OneDatabase {
+            from,
+            to: into.unwrap_or(from),
+        });
+        Ok(())
+    }
+
+    /// Returns the only database of the target that changes, or `None` for all.
+    pub(super) fn target_db(&self) -> Option<u32> {
+        self.database.map(|it| it.to)
+    }
+
+    /// Libraries and scripts belong to all databases.
+    pub(super) fn has_code(&self) -> bool {
+        self.database.is_none()
+    }
+
+    /// Search indexes cover database 0.
+    pub(super) fn has_indexes(&self) -> bool {
+        self.database.is_none_or(|it| it.from == 0 && it.to == 0)
+    }
+
+    /// Returns the item as the target gets it, or `None` if it does not belong to the chosen database.
+    fn narrow<'a>(&self, item: Item<'a>) -> Result<Option<Item<'a>>> {
+        Ok(match (item, self.database) {
+            (Item::Aux { name, value }, one) if name == ONLY_DATABASE.as_bytes() => {
+                let only = output::word(value);
+                ensure!(
+                    one.is_some_and(|it| it.from.to_string() == only),
+                    "a file has only database {only}; pass --db {only}"
+                );
+                None
+            }
+            (Item::Entry(entry), Some(one)) => (entry.db == u64::from(one.from)).then(|| {
+                let db = one.to.into();
+                Item::Entry(Entry { db, ..entry })
+            }),
+            (Item::Function(_) | Item::Aux { name: b"lua", .. }, _) if !self.has_code() => None,
+            (Item::Aux { name, .. }, _) if name == rdb::search::AUX_NAME && !self.has_indexes() => {
+                None
+            }
+            (item, _) => Some(item),
+        })
+    }
+
     /// `cluster` has the whole databases of the target, if it is a cluster. The slots are then the target's, where a
     /// database can have another home, or another kind, than in the backup.
     pub(super) fn restrict_to(&mut self, slots: &SlotSet, cluster: Option<Homes>) {
-        let may_have_homes = (self.manifest.as_ref()).is_none_or(Manifest::has_whole_databases);
+        let may_have_homes =
+            (self.manifest.as_ref()).is_none_or(Manifest::may_have_whole_databases);
         if let Some(homes) = cluster.filter(|it| may_have_homes || !it.is_empty()) {
             let slots = slots.clone();
             self.selection = Some(Selection { slots, homes });
@@ -141,7 +208,8 @@ impl Source {
         self.files.retain(|it| !it.slots.is_empty());
     }
 
-    /// Visits the items to restore, each with the index of its file, and checks the files against the manifest.
+    /// Visits the items to restore, each with the index of its file, and checks the files against the manifest. A key
+    /// has the number of its database in the target.
     pub(super) fn read(
         &self,
         label: &str,
@@ -172,7 +240,7 @@ impl Source {
                         return Ok(());
                     }
                 }
-                visit(index, item)
+                self.narrow(item)?.map_or(Ok(()), |item| visit(index, item))
             })?;
             if let Some(listed) = listed {
                 ensure!(

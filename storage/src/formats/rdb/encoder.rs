@@ -46,7 +46,8 @@ impl Encoder {
         Encoder::with_version(VERSION, compression)
     }
 
-    pub(super) fn with_version(version: u32, compression: Compression) -> Self {
+    /// Creates an encoder for the entries of a file with this RDB version.
+    pub fn with_version(version: u32, compression: Compression) -> Self {
         Encoder {
             version,
             compression,

@@ -1,5 +1,7 @@
 //! Reads the commands that lead to a point of a recording.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::str::FromStr;
 
 use almandine_catalog::Args;
@@ -146,18 +148,60 @@ impl Playback {
         Ok(None)
     }
 
-    /// Visits the commands after the snapshots, each with the index of its shard.
+    /// Visits the commands after the snapshots, each with the index of its shard and the offset after it.
     pub(crate) fn read(
         &self,
         label: &str,
-        mut visit: impl FnMut(usize, Args<'_>) -> Result<()>,
+        mut visit: impl FnMut(usize, u64, Args<'_>) -> Result<()>,
+    ) -> Result<()> {
+        let mut cursors = Vec::from_iter(self.shards.iter().map(|it| Cursor::new(&it.route)));
+        self.read_segments(label, |segment| {
+            for chunk in &segment.chunks {
+                for (shard, cursor) in cursors.iter_mut().enumerate() {
+                    cursor.feed(chunk, |offset, args| visit(shard, offset, args))?;
+                }
+            }
+            Ok(())
+        })?;
+        ensure!(
+            cursors.iter().all(Cursor::is_done),
+            "the recording in {} lacks some writes",
+            self.dir
+        );
+        Ok(())
+    }
+
+    /// Returns when each database last became sharded, by the index of a shard and the database: the offsets of that
+    /// shard at the points before and after the change.
+    pub(crate) fn changes_to_sharded(&self) -> Result<BTreeMap<(usize, usize), Range<u64>>> {
+        let (mut last_whole, mut changes) = (BTreeMap::new(), BTreeMap::new());
+        self.read_segments("Reading kinds", |segment| {
+            let points = segment.points.iter().filter(|it| it.from <= self.time);
+            for at in points.flat_map(|point| &point.shards) {
+                let passes = |&shard: &usize| self.shards[shard].route.passes(at.track, at.offset);
+                for shard in (0..self.shards.len()).filter(passes) {
+                    let ended = last_whole.extract_if((shard, 0)..(shard + 1, 0), |&(_, db), _| {
+                        at.homes.get(db).is_none()
+                    });
+                    changes.extend(ended.map(|(key, before)| (key, before..at.offset)));
+                    last_whole.extend(at.homes.iter().map(|(db, _)| ((shard, db), at.offset)));
+                }
+            }
+            Ok(())
+        })?;
+        Ok(changes)
+    }
+
+    fn read_segments(
+        &self,
+        label: &str,
+        mut visit: impl FnMut(&Segment) -> Result<()>,
     ) -> Result<()> {
         let bar = output::progress(
             label,
             self.segments.iter().map(|it| it.bytes).sum(),
             Unit::Bytes,
         );
-        let mut cursors = Vec::from_iter(self.shards.iter().map(|it| Cursor::new(&it.route)));
         let mut unread = &self.segments[..];
         while !unread.is_empty() {
             let (mut group, mut bytes) = (Vec::new(), 0);
@@ -169,19 +213,10 @@ impl Playback {
                 bytes += file.bytes;
             }
             for segment in in_parallel(group, |file| Segment::read(&self.dir, file)) {
-                for chunk in segment?.chunks {
-                    for (shard, cursor) in cursors.iter_mut().enumerate() {
-                        cursor.feed(&chunk, |args| visit(shard, args))?;
-                    }
-                }
+                visit(&segment?)?;
             }
             bar.inc(bytes);
         }
-        ensure!(
-            cursors.iter().all(Cursor::is_done),
-            "the recording in {} lacks some writes",
-            self.dir
-        );
         Ok(())
     }
 }
@@ -208,7 +243,11 @@ impl<'a> Cursor<'a> {
         self.unparsed.is_empty() && self.route.legs.iter().all(|it| it.1.end <= self.offset)
     }
 
-    fn feed(&mut self, chunk: &Chunk, mut visit: impl FnMut(Args<'_>) -> Result<()>) -> Result<()> {
+    fn feed(
+        &mut self,
+        chunk: &Chunk,
+        mut visit: impl FnMut(u64, Args<'_>) -> Result<()>,
+    ) -> Result<()> {
         let leg = self
             .route
             .legs
@@ -228,13 +267,14 @@ impl<'a> Cursor<'a> {
         loop {
             batch.clear();
             let bytes = &self.unparsed[used..];
+            let start = self.offset - bytes.len() as u64;
             let skipped = self
                 .parser
                 .parse(bytes, &Limits::STREAM, &mut batch)
                 .map_err(|_| anyhow!("the recorded stream is not RESP"))?;
-            for index in 0..batch.requests.len() {
+            for (index, request) in batch.requests.iter().enumerate() {
                 let (buffer, spans) = batch.slices(bytes, index);
-                visit(Args::new(buffer, spans))?;
+                visit(start + u64::from(request.end), Args::new(buffer, spans))?;
             }
             match batch.requests.last().map_or(skipped, |it| it.end as usize) {
                 0 => break,

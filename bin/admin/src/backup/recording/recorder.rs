@@ -235,7 +235,7 @@ impl Shared {
             };
             number += 1;
             let saved = Download::start(&self.source.connector, address)
-                .and_then(|it| it.save(&self.dir, format!("shard-later-{number}.rdb"), &bar));
+                .and_then(|it| it.save(&self.dir, format!("shard-later-{number}.rdb"), None, &bar));
             match saved
                 .and_then(|it| it.verify(&self.dir, SlotSet::full(), &mut Sample::default(), &bar))
             {

@@ -108,6 +108,13 @@ pub(crate) struct Route {
     pub(crate) legs: Vec<(TrackId, Range<u64>)>,
 }
 
+impl Route {
+    pub(super) fn passes(&self, track: TrackId, offset: u64) -> bool {
+        let mut legs = self.legs.iter();
+        legs.any(|(id, range)| *id == track && (range.start..=range.end).contains(&offset))
+    }
+}
+
 impl Timeline {
     /// Returns the shortest route to `end` in a track, or `None` if no snapshot precedes it.
     pub(crate) fn route(&self, mut id: TrackId, mut end: u64) -> Option<Route> {

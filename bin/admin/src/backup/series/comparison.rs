@@ -90,8 +90,11 @@ impl<'a> Comparison<'a> {
             .map_or(!self.has_recording, |share| share >= share_min)
     }
 
-    /// Returns `None` for backups of different deployments.
+    /// Returns `None` for backups of different deployments, or of different databases.
     pub(super) fn evidence(&self) -> Option<Evidence> {
+        if self.earlier.database != self.later.database {
+            return None;
+        }
         let is_contained = |earlier: &_, later: &_| missing_bytes(earlier, later) == Some(0);
         let kinship = match self.origins() {
             Some((earlier, later)) => earlier.kinship(later),

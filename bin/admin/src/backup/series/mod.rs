@@ -15,7 +15,7 @@ pub(crate) use self::retention::Retention;
 pub(super) use self::retention::parse_duration;
 pub(crate) use self::stored::Stored;
 use self::stored::{Marker, State};
-use super::{Origin, is_backup_file, manifest};
+use super::{Manifest, Origin, is_backup_file, manifest};
 use crate::client::in_parallel;
 use crate::output;
 use crate::store::Location;
@@ -80,6 +80,26 @@ impl Series {
             .filter_map(|it| Time::from_name(it))
             .max();
         Ok(root.join(&newest.map_or(now, |it| now.max(Time(it.0 + 1))).to_name()))
+    }
+
+    /// Fails if the series at `root` has backups of other data than `database`, which is `None` for all databases. A
+    /// restore takes the newest backup, and pruning counts them, so each must be able to replace the others.
+    pub(super) fn check_uniform(root: &Location, database: Option<u32>) -> Result<()> {
+        let names = root.list()?.directories;
+        let backups = names
+            .iter()
+            .rev()
+            .filter(|it| Time::from_name(it).is_some());
+        let mut manifests = backups.filter_map(|name| Manifest::read(&root.join(name)).ok());
+        match manifests.next().map(|newest| newest.database) {
+            Some(found) if found != database => bail!(
+                "it is a series of {}; choose another destination",
+                found.map_or("complete backups".to_owned(), |db| format!(
+                    "backups of database {db}"
+                ))
+            ),
+            _ => Ok(()),
+        }
     }
 
     /// Fails if the operator must choose a deployment, and warns of backups with data that later ones lack.
@@ -189,9 +209,11 @@ impl Series {
         let cell = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
         let rows = self.0.iter().map(|backup| {
             let state = match &backup.state {
-                State::Complete(_) => "complete",
-                State::Unfinished => "unfinished",
-                State::Unreadable(_) => "unreadable",
+                State::Complete(manifest) => {
+                    (manifest.database).map_or("complete".to_owned(), |db| format!("database {db}"))
+                }
+                State::Unfinished => "unfinished".to_owned(),
+                State::Unreadable(_) => "unreadable".to_owned(),
             };
             let age = indicatif::HumanDuration(Time::now().since(backup.started));
             let found = lineages
@@ -202,7 +224,7 @@ impl Series {
                 });
             vec![
                 backup.dir.to_string(),
-                state.to_owned(),
+                state,
                 format!("{age:#}"),
                 cell(
                     backup

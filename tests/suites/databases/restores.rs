@@ -11,7 +11,7 @@ use almandine_tests::resp::info_field;
 use super::{check_filled, direct, endpoint, fill, operate, row, start, with_databases};
 use crate::backups::point_in_time::Recorder;
 use crate::endpoint::connection::Connection;
-use crate::fixture::{assert_refused, digest, path, port, run, start_node};
+use crate::fixture::{assert_refused, digest, path, port, run, start_node, wait_for_status};
 use crate::standby::fixture::{Site, plan};
 
 fn load_library(client: &mut Connection, result: usize) {
@@ -228,4 +228,27 @@ fn a_restore_that_would_harm_other_databases_warns_or_is_refused() {
     assert_refused(source.port(0), &copy, "and uses");
     source.order(0, "CONFIG SET maxmemory-policy allkeys-lru");
     assert!(operate(&source, &copy).contains("may evict keys of other databases"));
+}
+
+#[test]
+fn recover_names_the_whole_databases_of_a_lost_shard_and_how_to_refill_them() {
+    let (mut cluster, dir) = (Site::cluster(with_databases(), 3, 0, 1), Directory::new());
+    let whole = format!("database whole 3 --wait --on {}", cluster.id(2));
+    operate(&cluster, &whole);
+    fill(&cluster, &[3]);
+    operate(&cluster, &format!("backup {}", path(&dir, "backup")));
+    cluster.kill(2);
+    wait_for_status(cluster.port(0), |status| {
+        status["summary"].to_string().contains("is down")
+    });
+    let output = operate(&cluster, "recover --yes --abandon-lost-shards");
+    assert!(output.contains("all of database 3"), "{output}");
+    let (_, flags) = output.rsplit_once("restore BACKUP ").unwrap();
+    let (flags, _) = flags.split_once(" --node").unwrap();
+    assert_eq!(flags, "--db 3 --replace");
+    operate(
+        &cluster,
+        &format!("restore {} {flags}", path(&dir, "backup")),
+    );
+    check_filled(&cluster, 3, 3);
 }

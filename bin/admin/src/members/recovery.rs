@@ -343,7 +343,11 @@ fn print(deployment: &Deployment, repairs: &[Repair], is_forced: bool) {
             ),
             Action::Abandon(spare) => (
                 format!("start empty on {spare}"),
-                "ALL KEYS of the shard".to_owned(),
+                match &whole_databases(deployment, primary)[..] {
+                    [] => "ALL KEYS of the shard".to_owned(),
+                    [db] => format!("ALL KEYS of the shard, and all of database {db}"),
+                    dbs => format!("ALL KEYS of the shard, and all of databases {}", list(dbs)),
+                },
             ),
             Action::None => (
                 "none: no node is left".to_owned(),
@@ -367,6 +371,12 @@ fn print(deployment: &Deployment, repairs: &[Repair], is_forced: bool) {
             "\nOther replicas of the dead primary cannot be found. Compare their offsets, and repoint them with REPLICAOF.",
         );
     }
+}
+
+fn whole_databases(deployment: &Deployment, primary: &Node) -> Vec<usize> {
+    let homes = deployment.homes();
+    let own = homes.iter().filter(|it| primary.slots.contains(it.1));
+    own.map(|(db, _)| db).collect()
 }
 
 /// Returns a line for each new primary that will have fewer replicas than it requires.
@@ -521,6 +531,11 @@ impl Repair {
             output::line(format!(
                 "To refill only its slots: almandine restore BACKUP --slots {slots} --replace --node {node}"
             ));
+            for db in whole_databases(&operation.deployment, &self.primary) {
+                output::line(format!(
+                    "That includes the whole database {db}, which is empty now. To refill only it: almandine restore BACKUP --db {db} --replace --node {node}"
+                ));
+            }
         }
         Ok(())
     }

@@ -6,6 +6,7 @@ mod kinds;
 mod limits;
 mod neighbours;
 mod restores;
+mod moves;
 mod sites;
 
 use almandine_tests::cluster::Plan;

@@ -102,12 +102,13 @@ impl Databases {
         self.iter().map(|db| db.tables.count_in_slot(slot)).sum()
     }
 
-    /// Returns a number that changes whenever a database that can have keys in some of the slots is emptied or replaced.
+    /// Returns a number that changes whenever a database that can have keys in some of the slots is emptied or replaced,
+    /// other than by [`Db::take_all_beside_migration`].
     pub fn flushes_in(&self, has_slot: impl Fn(u16) -> bool) -> u64 {
         let dbs = self
             .iter()
             .filter(|db| db.tables.home().is_none_or(&has_slot));
-        dbs.map(Db::flushes).sum()
+        dbs.map(|db| db.flushes - db.flushes_beside_migration).sum()
     }
 
     pub fn count(&self) -> usize {

@@ -48,6 +48,14 @@ impl Tables<Entry> {
         }
     }
 
+    /// Whether a slot is hidden, and has keys.
+    pub fn has_hidden_keys_in(&self, slot: u16) -> bool {
+        match self.home() {
+            Some(home) => home == slot && self.hidden_len() > 0,
+            None => self.is_hidden(slot) && self.slot(slot).is_some(),
+        }
+    }
+
     /// Returns up to `count` of the keys counted by [`Tables::count_in_slot`].
     pub fn keys_in_slot(&self, slot: u16, count: usize) -> Vec<Vec<u8>> {
         let tables = match self.home() {

@@ -46,6 +46,12 @@ impl Db {
         }
     }
 
+    /// Like [`Db::take_all`], for a database that has no key in a moving slot, so that its migrations can continue.
+    pub fn take_all_beside_migration(&mut self) -> Removed {
+        self.flushes_beside_migration += 1;
+        self.take_all()
+    }
+
     /// Returns how many times the database has been emptied or replaced.
     pub fn flushes(&self) -> u64 {
         self.flushes

@@ -87,6 +87,8 @@ pub struct Db {
     misses: u64,
     /// See [`Db::flushes`].
     flushes: u64,
+    /// How many of those were [`Db::take_all_beside_migration`].
+    flushes_beside_migration: u64,
     /// Bucket at which active expiry resumes.
     expire_cursor: usize,
     /// Whether `events` collects newly created keys.
@@ -166,6 +168,7 @@ impl Db {
             hits: 0,
             misses: 0,
             flushes: 0,
+            flushes_beside_migration: 0,
             expire_cursor: 0,
             tracks_created: false,
             field_expiry: FieldExpiryIndex::default(),

@@ -5,8 +5,10 @@ use std::sync::{Arc, mpsc};
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::{Acl, ArgNote, CommandError, Flags, Group, REDIS_VERSION};
 use almandine_journal::journal::import::write_position;
+use almandine_storage::Removed;
 use almandine_storage::formats::rdb::RdbBuilder;
 
+use crate::commands::cluster::migration::flush_beside_migrations;
 use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::node::effects::{Effect, EffectSink, EmptySnapshot, PersistenceRequest};
 use crate::node::replication_id;
@@ -89,22 +91,11 @@ fn flush(call: &mut NodeCall<'_>, scope: Scope) -> CommandResult {
     if (call.session.forwarded.as_ref()).is_some_and(|it| it.drops_indexes) {
         return crate::commands::search::drop_all(call);
     }
-    let databases = match scope {
-        Scope::All => 0..call.dbs.count(),
-        Scope::Selected => call.db..call.db + 1,
+    let beside_migrations = match scope {
+        Scope::All => None,
+        Scope::Selected => flush_beside_migrations(call),
     };
-    let (mut removed, mut keys) = (Vec::new(), 0);
-    call.change_databases(&KeyChange::Emptied(databases.clone()), |call| {
-        for db in databases {
-            let count = call.dbs[db].len() as u64;
-            if count > 0 {
-                keys += count;
-                removed.push(call.dbs[db].take_all());
-            }
-        }
-    });
-    // Propagated even if there was nothing to remove: a replica may hold more than we do.
-    call.changes.dirty += keys + 1;
+    let (removed, keys) = beside_migrations.unwrap_or_else(|| take_keys(call, scope));
     let effects = call.services.effects();
     let saves = scope == Scope::All && needs_snapshot(call);
     let waits_for_memory = !is_lazy && keys > 0;
@@ -134,6 +125,27 @@ fn flush(call: &mut NodeCall<'_>, scope: Scope) -> CommandResult {
     }
     call.reply.ok();
     Ok(())
+}
+
+/// Returns the contents of the databases in `scope`, and the number of their keys.
+fn take_keys(call: &mut NodeCall<'_>, scope: Scope) -> (Vec<Removed>, u64) {
+    let databases = match scope {
+        Scope::All => 0..call.dbs.count(),
+        Scope::Selected => call.db..call.db + 1,
+    };
+    let (mut removed, mut keys) = (Vec::new(), 0);
+    call.change_databases(&KeyChange::Emptied(databases.clone()), |call| {
+        for db in databases {
+            let count = call.dbs[db].len() as u64;
+            if count > 0 {
+                keys += count;
+                removed.push(call.dbs[db].take_all());
+            }
+        }
+    });
+    // Propagated even if there was nothing to remove: a replica may hold more than we do.
+    call.changes.dirty += keys + 1;
+    (removed, keys)
 }
 
 /// Returns whether FLUSHALL must replace the RDB file. It must not during AOF replay.

@@ -354,6 +354,27 @@ fn imported_keys_expire_only_on_the_source() {
 }
 
 #[test]
+fn flushdb_on_either_side_removes_only_that_sides_keys_and_the_attempt_continues() {
+    let mut pair = Pair::new(1);
+    for key in 0..600 {
+        pair.run(SOURCE, &format!("SET {{bar}}{key} {}", "x".repeat(1000)));
+    }
+    assert!(!pair.step(ExportStage::Copying));
+    for line in ["SET b 1", "FLUSHDB", "RPUSH {bar}list a"] {
+        pair.run(SOURCE, line);
+    }
+    while !pair.step(ExportStage::Copying) {}
+    assert_eq!(pair.run(TARGET, "SET c 1").as_deref(), Some("+OK"));
+    assert_eq!(pair.run(TARGET, "FLUSHDB").as_deref(), Some("+OK"));
+    pair.run(SOURCE, "LSET {bar}list 0 b");
+    pair.pause_and_confirm();
+    pair.commit(FINISH);
+    assert_eq!(pair.run(SOURCE, "DBSIZE").as_deref(), Some(":0"));
+    assert_eq!(pair.run(TARGET, "DBSIZE").as_deref(), Some(":1"));
+    assert_eq!(pair.run(TARGET, "LPOS {bar}list b").as_deref(), Some(":0"));
+}
+
+#[test]
 fn large_values_move_without_delaying_or_waiting_for_their_writers() {
     const GROW: [&str; 8] = [
         "HSET {bar}h # $",

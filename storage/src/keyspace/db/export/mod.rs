@@ -49,7 +49,7 @@ pub enum KeyUse {
     ReadsSlot,
 }
 
-/// The progress of an export in one database. It is invalid once [`Db::flushes`] changes.
+/// The progress of an export in one database. It is invalid once a flush has removed keys of its slots.
 #[derive(Debug)]
 struct SlotExport {
     is_whole: bool,

@@ -1,9 +1,9 @@
-//! CLUSTER FLUSHSLOT and TRIMSLOTS, which delete all keys of slots.
+//! CLUSTER FLUSHSLOT and TRIMSLOTS, which delete all keys of slots, and FLUSHDB during a migration.
 
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::{Acl, CommandError, Flags, Group};
 use almandine_cluster::refusal::Refusal;
-use almandine_cluster::slot::SlotSet;
+use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_datatypes::Origin;
 use almandine_storage::Removed;
 
@@ -12,9 +12,12 @@ use crate::cluster::errors::refusal_error;
 use crate::commands::cluster::entries::entry;
 use crate::commands::cluster::{require_cluster_mode, slot, topology};
 use crate::commands::{Command, CommandResult, NodeCall};
+use crate::registries::KeyChange;
 
 /// Keys per propagated UNLINK.
 const BATCH_KEYS: usize = 1024;
+/// FLUSHDB deletes at most this many keys one by one, because all clients wait meanwhile.
+const UNLINKED_KEYS_MAX: usize = 100_000;
 
 pub(in crate::commands::cluster) const FLUSHSLOT: Command = Command {
     acl: Acl::KEYSPACE,
@@ -102,20 +105,13 @@ fn delete(call: &mut NodeCall<'_>, slots: &SlotSet) -> Result<(Removed, u64), Co
     let mut selected = call.db;
     for (db, slot) in (0..call.dbs.count()).flat_map(|db| slots.iter().map(move |slot| (db, slot)))
     {
-        // Start at cursor 0, with no limit on the number of keys.
-        let keys = call.dbs[db].remove_from_slot(slot.into(), &mut 0, usize::MAX, &mut removed);
-        count += keys.len() as u64;
-        for batch in keys.chunks(BATCH_KEYS) {
-            if std::mem::replace(&mut selected, db) != db {
-                call.changes.journal_select(db);
-            }
-            batch.iter().for_each(|key| call.changes.touch(db, key));
-            let command: Vec<&[u8]> = [b"UNLINK".as_slice()]
-                .into_iter()
-                .chain(batch.iter().map(Vec::as_slice))
-                .collect();
-            call.changes.journal(&command);
+        let keys = remove_slot(call, db, slot, &mut removed);
+        if !keys.is_empty() && selected != db {
+            call.changes.journal_select(db);
+            selected = db;
         }
+        count += keys.len() as u64;
+        journal_removal(call, db, &keys);
     }
     if selected != call.db {
         call.changes.journal_select(call.db);
@@ -123,4 +119,78 @@ fn delete(call: &mut NodeCall<'_>, slots: &SlotSet) -> Result<(Removed, u64), Co
     call.changes.dirty += count;
     call.reply.ok();
     Ok((removed, count))
+}
+
+fn remove_slot(call: &mut NodeCall<'_>, db: usize, slot: Slot, into: &mut Removed) -> Vec<Vec<u8>> {
+    // Start at cursor 0, with no limit on the number of keys.
+    call.dbs[db].remove_from_slot(slot.into(), &mut 0, usize::MAX, into)
+}
+
+/// `keys` must be in one slot, and the journal must have `db` selected.
+fn journal_removal(call: &mut NodeCall<'_>, db: usize, keys: &[Vec<u8>]) {
+    for batch in keys.chunks(BATCH_KEYS) {
+        batch.iter().for_each(|key| call.changes.touch(db, key));
+        let command: Vec<&[u8]> = [b"UNLINK".as_slice()]
+            .into_iter()
+            .chain(batch.iter().map(Vec::as_slice))
+            .collect();
+        call.changes.journal(&command);
+    }
+}
+
+/// Empties the selected database in a way that the running migrations survive, and returns its keys and their number.
+/// Returns `None`, without a change, if none runs or that would take too long. A plain flush then restarts them.
+pub(in crate::commands) fn flush_beside_migrations(
+    call: &mut NodeCall<'_>,
+) -> Option<(Vec<Removed>, u64)> {
+    let [incoming, outgoing] = moving_slots(call)?;
+    let (db, tables) = (call.db, &call.dbs[call.db].tables);
+    // The source still serves the imported keys, so they stay. A FLUSHDB in the journal would remove them from the replicas.
+    let has_imported = incoming
+        .iter()
+        .any(|it| tables.has_hidden_keys_in(it.into()));
+    // A source forwards only the writes that name keys.
+    let candidates = if has_imported {
+        SlotSet::full()
+    } else {
+        outgoing
+    };
+    let size = |slot: &Slot| tables.count_in_slot((*slot).into());
+    let slots = Vec::from_iter(candidates.iter().filter(|it| size(it) > 0));
+    let mut count = slots.iter().map(size).sum::<usize>();
+    if count > UNLINKED_KEYS_MAX {
+        return None;
+    }
+    let mut unlinked = Removed::default();
+    for slot in slots {
+        let keys = remove_slot(call, db, slot, &mut unlinked);
+        journal_removal(call, db, &keys);
+    }
+    let mut removed = vec![unlinked];
+    if !has_imported {
+        count += call.dbs[db].len();
+        removed.push(
+            call.change_databases(&KeyChange::Emptied(db..db + 1), |call| {
+                call.dbs[db].take_all_beside_migration()
+            }),
+        );
+        call.changes.journal(&[b"FLUSHDB", b"ASYNC"]);
+    }
+    call.changes.dirty += count as u64;
+    Some((removed, count as u64))
+}
+
+/// Returns the slots that this primary is importing and those that it is exporting, if there are any.
+fn moving_slots(call: &NodeCall<'_>) -> Option<[SlotSet; 2]> {
+    let view = call.cluster.cluster_mode_view()?;
+    let [mut incoming, mut outgoing] = [SlotSet::default(), SlotSet::default()];
+    for migration in view.topology.migrations().active() {
+        if migration.target.primary == view.myself {
+            incoming.union_with(&migration.slots);
+        } else if migration.source.primary == view.myself {
+            outgoing.union_with(&migration.slots);
+        }
+    }
+    let is_moving = !incoming.is_empty() || !outgoing.is_empty();
+    (is_moving && !call.origin.is_replay()).then_some([incoming, outgoing])
 }

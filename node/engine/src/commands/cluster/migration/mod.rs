@@ -12,6 +12,7 @@ use almandine_cluster::refusal::Refusal;
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::topology::{Change, MigrationChange, MigrationRequest};
 
+pub(in crate::commands) use self::flush::flush_beside_migrations;
 pub(super) use self::flush::{FLUSHSLOT, TRIMSLOTS};
 pub(super) use self::garnet::{MTASKS, SLOTSTATE};
 pub(super) use self::redis::MIGRATION;

@@ -1,0 +1,45 @@
+//! What a migration and the other databases of its shards do to each other.
+
+use almandine_cluster::slot::Slot;
+use almandine_tests::scaling::Stage;
+
+use super::{check_filled, direct, endpoint, fill, operate, start, with_databases};
+
+/// The home of database 3.
+const HOME: usize = 8192;
+
+/// Returns a name that is in the home of database 3 if its own database is sharded.
+pub(super) fn key_in_home() -> String {
+    let mut names = (0..).map(|number| format!("k{number}"));
+    names
+        .find(|it| Slot::of(it.as_bytes()).index() == HOME)
+        .unwrap()
+}
+
+#[test]
+fn flushdb_on_either_shard_does_not_restart_the_move_of_another_database() {
+    let cluster = start(with_databases().proxies(), 1);
+    let key = key_in_home();
+    fill(&cluster, &[0, 1, 2, 3]);
+    for db in [1, 2] {
+        endpoint(&cluster, db).check(&format!("SET {key} v"), "OK");
+    }
+    // The migration stalls in this value, after the keys of the sharded databases.
+    endpoint(&cluster, 3).after(&["SETRANGE large 3000000 x"]);
+    cluster.hold_migration(0, Stage::Snapshot, || cluster.import(0, HOME..=HOME));
+    for node in [0, 1] {
+        direct(&cluster, node, 0).check("FLUSHDB", "OK");
+        direct(&cluster, node, 1).check("FLUSHDB", "OK");
+    }
+    direct(&cluster, 0, 2).check("FLUSHDB", "OK");
+    direct(&cluster, 0, 2).check("DBSIZE", "0");
+    cluster.release_migration(0);
+    cluster.await_that("the move", || cluster.owner_of(HOME) == 0);
+
+    direct(&cluster, 0, 0).check_contains("CLUSTER MIGRATION STATUS ALL", "retries, 0");
+    check_filled(&cluster, 3, 3);
+    endpoint(&cluster, 1).check("DBSIZE", "0");
+    // Only the target has flushed this database, when the source still served the key.
+    endpoint(&cluster, 2).check(&format!("GET {key}"), "v");
+    operate(&cluster, "verify");
+}

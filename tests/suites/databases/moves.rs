@@ -1,9 +1,13 @@
 //! What a migration and the other databases of its shards do to each other.
 
+use std::collections::BTreeSet;
+
 use almandine_cluster::slot::Slot;
 use almandine_tests::scaling::Stage;
 
 use super::{check_filled, direct, endpoint, fill, operate, start, with_databases};
+use crate::endpoint::connection::Connection;
+use crate::standby::fixture::Site;
 
 /// The home of database 3.
 const HOME: usize = 8192;
@@ -42,4 +46,32 @@ fn flushdb_on_either_shard_does_not_restart_the_move_of_another_database() {
     // Only the target has flushed this database, when the source still served the key.
     endpoint(&cluster, 2).check(&format!("GET {key}"), "v");
     operate(&cluster, "verify");
+}
+
+fn move_to(cluster: &Site, node: usize) {
+    operate(
+        cluster,
+        &format!("database move 3 --to {}", cluster.id(node)),
+    );
+}
+
+#[test]
+fn keys_that_expire_during_moves_have_one_event_each() {
+    const TIMERS: usize = 3000;
+    let cluster = start(
+        with_databases().args(&["--notify-keyspace-events", "Ex"]),
+        0,
+    );
+    let mut subscriber =
+        Connection::open(cluster.endpoint(0)).after(&["SUBSCRIBE __keyevent@3__:expired"]);
+    let mut client = endpoint(&cluster, 3);
+    let set = "redis.call('SET', i, 1, 'PX', math.ceil(i / 2))";
+    client.call(&format!("EVAL \"for i = 1, {TIMERS} do {set} end\" 0"));
+    let mut owner = 1;
+    while client.call("DBSIZE") != "0" {
+        owner = 1 - owner;
+        move_to(&cluster, owner);
+    }
+    let events = BTreeSet::from_iter((0..TIMERS).map(|_| subscriber.receive()));
+    assert_eq!(events.len(), TIMERS);
 }

@@ -68,6 +68,8 @@ pub(super) struct Consistency {
     /// The journal offset after a standby's marker that starts this batch. Output does not wait for a marker alone,
     /// because it may be the handshake of the very replica that would have to confirm it.
     pub(super) marker_end: Option<u64>,
+    /// In any mode: a migration's target may have the final state of some slots, so it would miss a further change.
+    pub(super) is_handing_over: bool,
 }
 
 impl Consistency {
@@ -82,9 +84,15 @@ impl Consistency {
         self.output_depends_on_data |= reveals_data;
     }
 
-    /// Whether expired keys are kept: their `expired` events would describe data that this primary may not show.
-    pub(super) fn suspends_expiry(&self) -> bool {
+    /// Whether this primary has data that it may not show.
+    pub(super) fn hides_data(&self) -> bool {
         self.is_durable_primary && self.barrier.is_some()
+    }
+
+    /// Whether expired keys are kept: their `expired` events would describe hidden data, or a migration's target would
+    /// repeat them.
+    pub(super) fn suspends_expiry(&self) -> bool {
+        self.hides_data() || self.is_handing_over
     }
 
     /// Returns the error that replaces the reply to a blocked `command`, if that reply could reveal unconfirmed writes

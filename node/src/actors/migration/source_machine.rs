@@ -164,8 +164,8 @@ impl Source {
             (Paused(since), Received(Message::Confirmed(confirmed))) => {
                 self.export(Committing(since, confirmed), ExportStage::Committing)
             }
-            // No more changes need to be sent: since the pause, keys can only have expired or been evicted, and the
-            // target expires and evicts keys itself.
+            // No more changes need to be sent: since the pause, keys can only have been evicted, and the target
+            // evicts keys itself.
             (Committing(since, confirmed), Exported(_)) => {
                 vec![Effect::Finish(MigrationChange::Finish {
                     attempt: self.attempt,

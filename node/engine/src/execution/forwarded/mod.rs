@@ -419,7 +419,7 @@ fn answer_without_running(
     }
     if let Some(floor) = batch.extras.as_ref().and_then(|extras| extras.doubt) {
         // The suspended script may be this batch's own.
-        if core.has_suspended_script() || core.consistency.suspends_expiry() {
+        if core.has_suspended_script() || core.consistency.hides_data() {
             return end(End::Unavailable);
         }
         // Like a read, the result counts only once the replicas have the same history.

@@ -225,6 +225,7 @@ impl SlotTransfers {
             return Err(TransferError::temporary("a write could not be forwarded"));
         }
         export.stage = stage;
+        core.consistency.is_handing_over |= stage >= ExportStage::Paused;
         let mut bytes = std::mem::take(&mut export.backlog);
         if !export.keys.is_complete() {
             // The budget for keys grows with the volume of changes, so that heavy writing cannot starve the copy.

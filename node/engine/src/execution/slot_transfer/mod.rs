@@ -135,6 +135,9 @@ impl SlotTransfers {
                 self.in_doubt.union_with(&migration.slots);
             }
         }
+        let is_paused = |export: &Export| export.stage >= ExportStage::Paused;
+        core.consistency.is_handing_over =
+            self.export.as_ref().is_some_and(is_paused) || !self.in_doubt.is_empty();
         let databases = &view.topology.databases().layout;
         if (&self.hidden, &self.databases) != (&hidden, databases) {
             self.databases.clone_from(databases);

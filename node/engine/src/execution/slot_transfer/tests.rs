@@ -354,6 +354,24 @@ fn imported_keys_expire_only_on_the_source() {
 }
 
 #[test]
+fn a_key_that_expires_during_the_pause_is_left_to_the_target() {
+    let mut pair = Pair::new(1);
+    pair.run(SOURCE, "SET bar 1 PX 10");
+    pair.pause_and_confirm();
+    pair.now_ms += 1000;
+    pair.tick();
+    assert_eq!(pair.run(SOURCE, "GET bar").as_deref(), Some("$-1"));
+    pair.commit(FINISH);
+    pair.run(SOURCE, "SET b 1 PX 10");
+    pair.now_ms += 1000;
+    pair.run(SOURCE, "GET b");
+    pair.run(TARGET, "GET bar");
+    pair.tick();
+    let expired = pair.engines.map(|it| it.core.stats.keyspace.expired);
+    assert_eq!(expired, [1, 1]);
+}
+
+#[test]
 fn flushdb_on_either_side_removes_only_that_sides_keys_and_the_attempt_continues() {
     let mut pair = Pair::new(1);
     for key in 0..600 {

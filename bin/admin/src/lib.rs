@@ -16,7 +16,7 @@
 //!   probe/        one health check, for containers
 //!   verify/       compares the replicas with their primaries
 //!   import/       copies another server with read commands
-//!   members/      failover, scale, rebalance, drain, remove, recover, database and standby
+//!   members/      failover, scale, rebalance, drain, remove, recover, repair, database and standby
 //! ```
 //!
 //! Architecture invariant: this crate is a RESP client. It holds no state that the deployment depends on, so a
@@ -45,7 +45,7 @@ use std::process::ExitCode;
 
 pub use self::backup::is_backup;
 pub use self::cli::redis_cli;
-use self::members::{database, failover, layout, recover, remove, standby};
+use self::members::{database, failover, layout, recover, remove, repair, standby};
 pub use self::restore::{CommandLookup, RecordedCommand, check_backup};
 use self::status::history;
 
@@ -76,6 +76,8 @@ pub enum Task {
     Remove(remove::Flags),
     /// Continue after the quorum or a primary is lost for good
     Recover(recover::Flags),
+    /// Move keys that are on the wrong shard, and finish interrupted key-by-key migrations
+    Repair(repair::Flags),
     /// List the databases, give one a policy or a limit, make them whole or sharded, or move one
     #[command(subcommand)]
     Database(database::Action),
@@ -113,6 +115,7 @@ impl Task {
             Task::Drain(flags) => flags.common.guard(|| layout::drain(&flags)),
             Task::Remove(flags) => flags.common.guard(|| remove::run(&flags)),
             Task::Recover(flags) => flags.common.guard(|| recover::run(&flags)),
+            Task::Repair(flags) => flags.common.guard(|| repair::run(&flags)),
             Task::Database(action) => database::run(&action),
             Task::Standby(action) => standby::run(&action),
             Task::Quarantine(action) => quarantine::run(&action, lookup),

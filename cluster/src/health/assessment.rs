@@ -80,6 +80,11 @@ const RISKS: &[Risk] = &[
         "To keep the data and accept writes, run REPLICAOF NO ONE on that node. To replace it, repeat REPLICAOF host port.",
     ),
     (
+        |it| it.stray_keys.is_some(),
+        "keys that no client can read, because other shards own their slots, are on",
+        "Run `almandine repair --dry-run` to see them, and `almandine repair` to move them to those shards. Backups omit them until then.",
+    ),
+    (
         |it| it.tier.is_some_and(|it| it.has_damage),
         "values in the tier are unreadable on",
         "Check the disk of tier-dir. A node with a healthy peer resyncs by itself; restart any other from its AOF.",

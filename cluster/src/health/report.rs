@@ -2,6 +2,7 @@
 //! defaults, in the reply to HEALTH REPORT and between consoles.
 
 use std::fmt;
+use std::num::NonZero;
 
 use serde::{Deserialize, Serialize};
 
@@ -226,6 +227,9 @@ pub struct Vitals {
     pub refuses_source: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<EndpointVitals>,
+    /// The keys that a primary has in slots of other shards.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stray_keys: Option<NonZero<u64>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub defects: Vec<Defect>,
     /// Why the other site does not answer this node.

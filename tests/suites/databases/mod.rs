@@ -8,6 +8,7 @@ mod neighbours;
 mod restores;
 mod moves;
 mod sites;
+mod strays;
 
 use almandine_tests::cluster::Plan;
 use serde_json::Value as Json;

@@ -167,7 +167,19 @@ fn dry_run(
         "Would back up {} of {place} to {dir}.",
         output::count(keys, "key")
     ));
+    warn_of_stray_keys(deployment);
     Ok(())
+}
+
+fn warn_of_stray_keys(deployment: &Deployment) {
+    for node in &deployment.nodes {
+        if let Some(keys) = node.health.vitals.stray_keys {
+            output::notice(format!(
+                "warning: the backup OMITS {} that {node} has in slots of other shards; run `almandine repair`, and back up again",
+                output::count(keys.get(), "key")
+            ));
+        }
+    }
 }
 
 /// How a deployment is read.
@@ -205,6 +217,7 @@ impl Source {
             self.announce(deployment, "snapshot");
         }
         report(dir, &manifest);
+        warn_of_stray_keys(deployment);
         Ok(bases)
     }
 

@@ -344,6 +344,17 @@ impl Connector {
         })
     }
 
+    /// Returns the arguments with which MIGRATE logs in to its target as this program does.
+    pub(crate) fn migrate_login(&self) -> Result<Vec<String>> {
+        Ok(match (&self.user, &self.password) {
+            (_, None) => Vec::new(),
+            (None, Some(password)) => vec!["AUTH".to_owned(), password.read()?],
+            (Some(user), Some(password)) => {
+                vec!["AUTH2".to_owned(), user.clone(), password.read()?]
+            }
+        })
+    }
+
     fn authenticate(&self, address: &Address) -> Result<Connection> {
         let mut connection = Connection::open(&self.transport, address).with_context(|| {
             let advice = match address.port {

@@ -7,4 +7,5 @@ mod operation;
 pub(crate) mod recover;
 mod recovery;
 pub(crate) mod remove;
+pub(crate) mod repair;
 pub(crate) mod standby;

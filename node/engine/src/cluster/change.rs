@@ -12,7 +12,7 @@ use almandine_cluster::topology::{Change, EmptyShardPolicy, SettingKey, Topology
 pub enum ClusterChange {
     /// Applied in order, stopping at the first rejection. Earlier proposals are not rolled back.
     Proposals(Vec<machine::Proposal>),
-    /// CLUSTER SETSLOT NODE on a node that is neither the slot's owner nor the named one. It changes nothing.
+    /// CLUSTER SETSLOT NODE on a node that cannot know whether the slot's keys have moved. It changes nothing.
     ConfirmOwner(ExpectedOwner),
     /// CLUSTER MEET.
     Meet { ip: IpAddr, bus_port: u16 },

@@ -52,7 +52,8 @@ mod settings;
 mod site;
 pub mod slot_transfer;
 pub mod snapshot;
-pub mod tick;
+pub mod stray_keys;
+mod tick;
 pub mod tier;
 mod timing;
 mod victim_pool;
@@ -90,6 +91,7 @@ pub struct Engine {
     client_eviction: client_eviction::ClientEviction,
     settings: settings::AppliedSettings,
     databases: databases::Proposer,
+    stray_keys: stray_keys::StrayKeys,
     search: search::SearchTurns,
     cluster_waiters: cluster_wait::ClusterWaiters,
     site: site::SiteStream,
@@ -124,6 +126,7 @@ impl Engine {
             client_eviction: Default::default(),
             settings: Default::default(),
             databases: Default::default(),
+            stray_keys: Default::default(),
             search: Default::default(),
             cluster_waiters: Default::default(),
             site,

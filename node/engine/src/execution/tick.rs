@@ -46,6 +46,7 @@ impl Engine {
         }
         self.settings.tick_settings(&mut self.core);
         self.databases.tick(&self.core);
+        self.stray_keys.tick(&self.core);
         journal_scripts(&mut self.core);
         store_sample_times(&mut self.core);
         super::forwarded::tick(&mut self.core);

@@ -1,6 +1,6 @@
 //! What the command thread publishes about the limits that refuse writes.
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 /// The conditions that only the command thread can evaluate, as of its last tick.
 #[derive(Debug, Default)]
@@ -9,4 +9,6 @@ pub(crate) struct EngineLimits {
     pub(crate) cannot_evict: AtomicBool,
     pub(crate) is_out_of_memory: AtomicBool,
     pub(crate) is_restoring: AtomicBool,
+    /// The number of keys in slots of other shards.
+    pub(crate) stray_keys: AtomicU64,
 }

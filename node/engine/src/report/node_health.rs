@@ -1,6 +1,7 @@
 //! Condenses the sections of a report into the node's [`NodeHealth`].
 
 use std::collections::BTreeMap;
+use std::num::NonZero;
 use std::sync::atomic::Ordering::Relaxed;
 
 use almandine_cluster::health::{
@@ -205,6 +206,7 @@ fn vitals(shared: Shared<'_>, report: &NodeReport, lag_ms: u64) -> Vitals {
             true => Some(EndpointVitals::Clients(node.clients.entry_count() as u64)),
             false => (!params.witness).then_some(EndpointVitals::Missing),
         },
+        stray_keys: NonZero::new(node.engine_limits.stray_keys.load(Relaxed)),
         defects: report.health.defects.clone(),
         site_error: other_site.and_then(|it| it.error.as_deref()).map(truncated),
         fence_obstacle: report.health.fence_obstacle.clone(),

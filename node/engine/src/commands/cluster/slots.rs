@@ -136,9 +136,7 @@ fn assign(call: &mut NodeCall<'_>, by: NodeId, slot: Slot) -> CommandResult {
     let is_primary = topology(call)?.is_primary(to);
     let has_keys = call.dbs.count_in_slot(slot.into()) > 0;
     if is_primary && to != by && has_keys && owns(call, by, slot)? {
-        return Err(CommandError::text(format!(
-            "ERR Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
-        )));
+        return Err(keys_remain(call, slot));
     }
     // As in Redis, the owner cancels the migration of an empty slot by assigning it to itself.
     let owner = topology(call)?.shards().owner(slot);
@@ -148,7 +146,14 @@ fn assign(call: &mut NodeCall<'_>, by: NodeId, slot: Slot) -> CommandResult {
         return propose(call, Change::MarkStable { node: by, slot });
     }
     // A third node cannot know whether the keys have moved, so it only confirms what the two shards do.
-    if is_primary && to != by && owner.is_some_and(|(_, it)| it.primary != by) {
+    let is_third = is_primary && to != by;
+    // Neither can the target, and a tool that knows only database 0 leaves the keys of the others behind. Tools send the
+    // command to the source next, which checks all databases.
+    let mut shards = topology(call)?.shards().values();
+    let awaits_source = to == by
+        && topology(call)?.databases().count() > 1
+        && shards.any(|it| it.primary == by && it.importing.contains_key(&slot));
+    if (is_third || awaits_source) && owner.is_some_and(|(_, it)| it.primary != by) {
         let expected = ExpectedOwner { by, slot, to };
         call.cluster.request(ClusterChange::ConfirmOwner(expected));
         call.reply.ok();
@@ -165,4 +170,18 @@ fn assign(call: &mut NodeCall<'_>, by: NodeId, slot: Slot) -> CommandResult {
         emptied,
     };
     propose(call, change)
+}
+
+/// Returns Redis's error, with advice if the caller has evidently overlooked a database.
+fn keys_remain(call: &NodeCall<'_>, slot: Slot) -> CommandError {
+    let mut text = format!(
+        "ERR Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
+    );
+    let mut dbs = call.dbs.iter();
+    if let Some(db @ 1..) = dbs.position(|db| db.tables.count_in_slot(slot.into()) > 0) {
+        text += &format!(
+            " They are in database {db}; `almandine repair` moves them, and finishes the migration."
+        );
+    }
+    CommandError::text(text)
 }

@@ -183,7 +183,12 @@ fn route(
     };
     let dbs = &mut core.keyspace.dbs;
     let has_slots = slots.first.is_some();
-    let slots = slots.first.into_iter().chain(slots.other);
+    let is_exempt = call.is_migrate && slots.has_strays(cluster_view, &dbs[session.db]);
+    let slots = slots
+        .first
+        .into_iter()
+        .chain(slots.other)
+        .filter(|_| !is_exempt);
     cluster_view
         .routing
         .route(slots, call, || {
@@ -251,7 +256,7 @@ fn report_kept_keys(core: &Core, before: &ClusterView) {
     warn!(
         keys,
         "Keeping the keys of slots that another shard now owns. Assign the slots back with CLUSTER SETSLOT, move the \
-             keys with redis-cli --cluster fix, or delete them with TRIMSLOTS"
+             keys with `almandine repair`, or delete them with TRIMSLOTS"
     );
 }
 

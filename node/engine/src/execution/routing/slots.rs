@@ -37,6 +37,14 @@ impl Slots {
         }
     }
 
+    /// Whether this is one slot of another shard, in which this primary has keys of `db`. MIGRATE may hand those over.
+    pub(super) fn has_strays(&self, view: &ClusterView, db: &Db) -> bool {
+        let foreign = self.first.filter(|&slot| !view.routing.owns(slot));
+        self.other.is_none()
+            && view.topology.is_primary(view.myself)
+            && foreign.is_some_and(|slot| db.tables.count_in_slot(slot.into()) > 0)
+    }
+
     pub(super) fn add(&mut self, slot: Slot) {
         match self.first {
             None => self.first = Some(slot),

@@ -82,6 +82,8 @@ features! {
     Standing: 17, false;
     /// Regions: their announcement, the move of a primary to its home, and leases of other lengths.
     Regions: 18, true;
+    /// The whole databases of a cluster that is restored from its files.
+    RestoredKinds: 18, true;
 }
 
 impl ClusterVersion {

@@ -110,7 +110,7 @@ impl Harness {
             .evictor
             .get_or_init(|| shard.clone().recipient());
         shard.do_send(Serve {
-            copies: None,
+            restored: None,
             is_complete: true,
         });
         Harness {

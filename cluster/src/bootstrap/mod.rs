@@ -34,7 +34,7 @@ use crate::machine::{self, Machine};
 use crate::refusal::Obstacle;
 use crate::slot::SlotSet;
 use crate::switches::{Rule, test_disables};
-use crate::topology::Change;
+use crate::topology::{Change, Homes};
 
 /// Ticks for which an empty node collects greetings before it joins another empty node (200 ms).
 const COLLECT_TICKS: u32 = 8;
@@ -181,12 +181,12 @@ impl Bootstrap {
         }
     }
 
-    /// Makes a new node claim the slots of the backup that it has loaded.
-    pub fn start_restore(&mut self, machine: &Machine, slots: SlotSet) {
+    /// Makes a new node claim the slots and the whole databases of the backup that it has loaded.
+    pub fn start_restore(&mut self, machine: &Machine, slots: SlotSet, homes: Homes) {
         self.restore = machine
             .topology()
             .layout()
-            .map(|layout| Restore::new(slots, layout));
+            .map(|layout| Restore::new(slots, homes, layout));
     }
 
     /// Returns the next change that a restore needs. Called on every tick.

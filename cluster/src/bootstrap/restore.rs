@@ -2,14 +2,19 @@
 //!
 //! Such a node claims the slots of its backup while it is still alone, and brings them along when it joins. Owned slots
 //! cancel the automatic [`Layout`], so the restored owner of slot 0 assigns the replicas instead.
+//!
+//! Every backup lists all whole databases, and the first node that has a peer records them.
 
 use crate::id::NodeId;
 use crate::machine::Machine;
 use crate::slot::{Slot, SlotSet};
-use crate::topology::{Change, Layout};
+use crate::topology::{Change, DatabaseChange, Homes, Layout, Topology};
 
 const OWNED_PREFIX: &str = "# slots ";
 const COPIES_PREFIX: &str = "# slot-copies ";
+const HOME_PREFIX: &str = "# whole-database ";
+/// Follows [`HOME_PREFIX`] if all databases are sharded.
+const NO_HOME: &str = "none";
 /// Ticks after which a change that has not been applied is proposed again (1 s).
 const RETRY_TICKS: u32 = 40;
 /// Ticks for which the shards serve without replicas, so that all nodes can be paired by zone (60 s).
@@ -21,6 +26,8 @@ pub struct BackupSlots {
     pub owned: SlotSet,
     /// Slots of other shards for which a migration may have left keys in the backup.
     pub copies: SlotSet,
+    /// The whole databases of the cluster, also those on other shards. Releases before 0.10.0 list none.
+    pub homes: Option<Homes>,
 }
 
 impl BackupSlots {
@@ -34,6 +41,11 @@ impl BackupSlots {
                     .iter()
                     .map(|range| format!("{prefix}{}-{}\n", range.start(), range.end())),
             );
+        }
+        let homes = self.homes.iter().flat_map(Homes::iter);
+        text.extend(homes.map(|(db, slot)| format!("{HOME_PREFIX}{db}={slot}\n")));
+        if self.homes.as_ref().is_some_and(Homes::is_empty) {
+            text.extend([HOME_PREFIX, NO_HOME, "\n"]);
         }
         text
     }
@@ -52,7 +64,20 @@ impl BackupSlots {
             Some(slots)
         };
         let (owned, copies) = (listed(OWNED_PREFIX)?, listed(COPIES_PREFIX)?);
-        (!owned.is_empty() && owned.is_disjoint(&copies)).then_some(BackupSlots { owned, copies })
+        let lines = manifest
+            .lines()
+            .filter_map(|it| it.strip_prefix(HOME_PREFIX));
+        let homes = match &Vec::from_iter(lines)[..] {
+            [] => None,
+            [NO_HOME] => Some(Homes::default()),
+            pairs => Some(pairs.join(",").parse().ok()?),
+        };
+        let is_valid = !owned.is_empty() && owned.is_disjoint(&copies);
+        is_valid.then_some(BackupSlots {
+            owned,
+            copies,
+            homes,
+        })
     }
 }
 
@@ -60,6 +85,7 @@ impl BackupSlots {
 #[derive(Debug)]
 pub(super) struct Restore {
     slots: SlotSet,
+    homes: Homes,
     layout: Layout,
     /// The last change that was proposed, and the ticks since then.
     proposed: Option<(Change, u32)>,
@@ -68,9 +94,10 @@ pub(super) struct Restore {
 }
 
 impl Restore {
-    pub(super) fn new(slots: SlotSet, layout: Layout) -> Restore {
+    pub(super) fn new(slots: SlotSet, homes: Homes, layout: Layout) -> Restore {
         Restore {
             slots,
+            homes,
             layout,
             proposed: None,
             age: 0,
@@ -80,8 +107,12 @@ impl Restore {
     /// Whether the cluster has formed, or CLUSTER LAYOUT has taken over.
     pub(super) fn is_done(&self, machine: &Machine) -> bool {
         let topology = machine.topology();
-        topology.goal().is_some()
-            || (topology.has_all_slots() && !topology.lacks_replicas(self.layout))
+        let has_formed = topology.has_all_slots() && !topology.lacks_replicas(self.layout);
+        (has_formed || topology.goal().is_some()) && !self.lacks_homes(topology)
+    }
+
+    fn lacks_homes(&self, topology: &Topology) -> bool {
+        !self.homes.is_empty() && topology.databases().has_initial_kinds()
     }
 
     /// Returns the change to propose on this tick.
@@ -100,6 +131,13 @@ impl Restore {
     }
 
     fn next_change(&self, machine: &Machine, myself: NodeId) -> Option<Change> {
+        // A cluster with whole databases joins no other, so a lone node that recorded them could be left out.
+        let has_joined = machine.topology().members().len() > 1 || self.layout.nodes() == 1;
+        if has_joined && self.lacks_homes(machine.topology()) {
+            return Some(Change::Database(DatabaseChange::Restore(
+                self.homes.clone(),
+            )));
+        }
         if super::is_new_cluster(machine) {
             return Some(Change::AddSlots {
                 node: myself,
@@ -125,7 +163,7 @@ mod tests {
 
     #[test]
     fn comments_round_trip_and_invalid_ones_are_rejected() {
-        for period in [2, 3, 1000] {
+        for (period, homes) in [(2, None), (3, Some("")), (1000, Some("0=7,3=8192"))] {
             let every = |rest| {
                 Slot::all()
                     .filter(|slot| slot.index() / 7 % period == rest)
@@ -134,6 +172,7 @@ mod tests {
             let slots = BackupSlots {
                 owned: every(0),
                 copies: every(1),
+                homes: homes.map(|it| it.parse().unwrap()),
             };
             assert_eq!(
                 BackupSlots::parse(&format!("file a seq 1 type b\n{}", slots.to_comments())),
@@ -146,6 +185,8 @@ mod tests {
             "# slots 9-5",
             "# slots 0-16384",
             "# slots 0-9\n# slot-copies 9-9",
+            "# slots 0-9\n# whole-database 3",
+            "# slots 0-9\n# whole-database 4096=1",
         ] {
             assert_eq!(BackupSlots::parse(text), None, "{text}");
         }

@@ -120,6 +120,7 @@ impl Change {
             Change::Migration { .. } | Change::Goal { .. } => Feature::Managed.version(),
             Change::SetClientAddress { .. } => Feature::ClientAddresses.version(),
             Change::Site { .. } => Feature::Sites.version(),
+            Change::Database(DatabaseChange::Restore(_)) => Feature::RestoredKinds.version(),
             Change::Database(_) => Feature::Databases.version(),
             Change::RaiseLeaseLimit { .. } => Feature::Regions.version(),
             _ => ClusterVersion::BASE,

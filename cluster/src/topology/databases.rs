@@ -75,7 +75,8 @@ impl FromStr for Homes {
     fn from_str(text: &str) -> Result<Homes, NotASlot> {
         let pairs = text.split_terminator(',').map(|pair| {
             let (db, slot) = pair.split_once('=').ok_or(NotASlot)?;
-            Ok((db.parse().map_err(|_| NotASlot)?, slot.parse()?))
+            let db = db.parse().ok().filter(|&db| db < Databases::MAX);
+            Ok((db.ok_or(NotASlot)?, slot.parse()?))
         });
         pairs.collect::<Result<_, _>>().map(Homes)
     }
@@ -133,6 +134,9 @@ pub enum DatabaseChange {
     Copied(u64),
     /// On a standby: adopts the active site's layout.
     Copy(DatabaseLayout),
+    /// Gives a cluster that forms from the files of another the whole databases of those files. It does nothing once any
+    /// kind has changed.
+    Restore(Homes),
 }
 
 impl Databases {
@@ -146,6 +150,11 @@ impl Databases {
     #[inline]
     pub fn homes(&self) -> &Homes {
         &self.layout.homes
+    }
+
+    /// Whether no database has ever started to change its kind.
+    pub(crate) fn has_initial_kinds(&self) -> bool {
+        self.revision == 0
     }
 
     /// Returns the database that is changing its kind.
@@ -282,7 +291,17 @@ impl DatabaseChange {
                     databases.revision += 1;
                 }
             }
+            DatabaseChange::Restore(homes) if databases.has_initial_kinds() => {
+                let numbers = homes.iter().map(|it| it.0);
+                databases.layout = DatabaseLayout {
+                    last: numbers.fold(databases.layout.last, usize::max),
+                    homes: homes.clone(),
+                    journals_messages: true,
+                };
+                databases.revision += 1;
+            }
             DatabaseChange::Informed { .. }
+            | DatabaseChange::Restore(_)
             | DatabaseChange::Copied(_)
             | DatabaseChange::Copy(_) => {}
         }
@@ -360,5 +379,19 @@ impl Topology {
     #[inline]
     pub fn databases(&self) -> &Databases {
         &self.managed.databases
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::topology::Change;
+
+    #[test]
+    fn the_entry_of_a_restore_keeps_its_bytes() {
+        let change = Change::Database(DatabaseChange::Restore("3=8192".parse().unwrap()));
+        let golden = include_bytes!("../../../tests/data/golden/restored-kinds-18.msgpack");
+        assert_eq!(rmp_serde::to_vec(&change).unwrap(), golden);
+        assert_eq!(rmp_serde::from_slice(golden).ok(), Some(change));
     }
 }

@@ -3,7 +3,7 @@
 use almandine_cluster::driver::Input;
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::switchover_offer::SwitchoverRequest;
-use almandine_cluster::topology::{Kind, Layout};
+use almandine_cluster::topology::{Homes, Kind, Layout};
 use almandine_storage::Rng;
 
 use super::data::{Data, Log};
@@ -79,7 +79,9 @@ fn restore(world: &mut World, rng: &mut Rng) -> Result<(), String> {
         if let (Some(driver), Some(machine)) = (&mut runtime.driver, &world.hosts[host].machine)
             && !slots.is_empty()
         {
-            driver.bootstrap.start_restore(machine, slots);
+            driver
+                .bootstrap
+                .start_restore(machine, slots, Homes::default());
             backups.push(log);
         }
         world.hosts[host].runtime = Some(runtime);

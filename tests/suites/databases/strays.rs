@@ -1,10 +1,14 @@
 //! No key is left on a shard that does not serve it, or else it is reported and can be repaired.
 
+use std::fs;
+
 use almandine_tests::process::Directory;
+use almandine_tests::resp::Value;
 
 use super::moves::key_in_home;
-use super::{check_filled, direct, endpoint, fill, operate, start, with_databases};
-use crate::fixture::{assert_refused, path, run, wait_for_status, wait_until_healthy};
+use super::{KEYS, check_filled, direct, endpoint, fill, operate, start, with_databases};
+use crate::endpoint::connection::Connection;
+use crate::fixture::{assert_refused, copy_files, path, run, wait_for_status, wait_until_healthy};
 use crate::standby::fixture::Site;
 
 /// The slot of the key `b`, which the first shard owns.
@@ -65,4 +69,73 @@ fn stray_keys_of_both_kinds_are_reported_and_repaired_without_losing_either_vers
     operate(&cluster, "repair --replace");
     endpoint(&cluster, 2).check(&format!("GET {key}"), "old");
     wait_until_healthy(port, 2);
+}
+
+#[test]
+fn a_cluster_that_is_restored_from_its_files_keeps_its_whole_databases() {
+    check_restore(|_| true);
+}
+
+#[test]
+fn the_files_of_an_earlier_release_have_the_whole_databases_in_their_snapshots() {
+    check_restore(|line| !line.starts_with("# whole-database"));
+}
+
+/// Forms a new cluster from sealed files whose manifests have only the lines that pass `is_kept`.
+fn check_restore(is_kept: fn(&&str) -> bool) {
+    let old = start(with_databases(), 0);
+    // The first shard keeps these slots as those of copies, and the names of many keys of database 2 hash to them.
+    old.migrate(1, 2000..=8000);
+    operate(&old, &format!("database whole 2 --on {}", old.id(0)));
+    fill(&old, &[1, 2, 3]);
+    (0..2).for_each(|node| old.order(node, "BACKUP START"));
+    old.await_all("the snapshots", |node| {
+        direct(&old, node, 0)
+            .call("BACKUP STATUS")
+            .contains("incrementing")
+    });
+    // Only a whole database can replay this.
+    let rule = "TS.CREATERULE a b AGGREGATION sum 10";
+    endpoint(&old, 3).after(&[
+        "TS.CREATE a",
+        "TS.CREATE b",
+        rule,
+        "TS.ADD a 1 7",
+        "TS.ADD a 11 1",
+    ]);
+    (0..2).for_each(|node| assert_eq!(old.call(node, "BACKUP SEAL"), Value::ok()));
+
+    let layout = ["--cluster-primaries", "2", "--cluster-replicas", "0"];
+    let mut new = with_databases().args(&layout).start(3);
+    let seeds = new.seeds();
+    for node in 0..3 {
+        new.kill(node);
+        new.erase(node).unwrap();
+        new.add_args(node, &["--cluster-seeds", &seeds]);
+    }
+    // The first seed is empty, so it knows no kinds.
+    for node in 0..2 {
+        let files = new.dir(node + 1).path("appendonlydir");
+        copy_files(&old.dir(node).path("backupdir"), &files);
+        let manifest = files.join("appendonly.aof.manifest");
+        let text = fs::read_to_string(&manifest).unwrap();
+        fs::write(
+            manifest,
+            String::from_iter(text.split_inclusive('\n').filter(is_kept)),
+        )
+        .unwrap();
+    }
+    drop(old);
+    (0..3).for_each(|node| new.restart(node).unwrap());
+    wait_until_healthy(new.port(1), 3);
+    let client = |db| Connection::open(new.endpoint(1)).after(&[&format!("SELECT {db}")]);
+    new.wait("the databases", |_| {
+        Connection::open(new.endpoint(1)).call("SELECT 3") == "OK"
+    });
+    let names = String::from_iter((0..KEYS).map(|key| format!(" key{key}")));
+    for db in 1..4 {
+        client(db).check(&format!("EXISTS{names}"), &KEYS.to_string());
+    }
+    client(2).check("RENAME key0 key1", "OK");
+    client(3).check_contains("TS.GET b", "7");
 }

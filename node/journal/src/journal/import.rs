@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use almandine_cluster::topology::Homes;
 use almandine_search::Catalog;
 use almandine_storage::formats::rdb::RdbBuilder;
 use almandine_storage::formats::rdb::search;
@@ -42,6 +43,8 @@ pub struct RdbImport {
     pub offset: Option<u64>,
     /// Earlier replication IDs; present only in files written by Almandine.
     pub history: Option<History>,
+    /// The whole databases of the cluster that wrote the file.
+    pub homes: Option<Homes>,
     /// Declared key count per database, kept until its table has reached that size.
     pub size_hints: BTreeMap<usize, usize>,
     /// Sum of the declared key counts.
@@ -112,6 +115,9 @@ impl RdbImport {
                 value,
             } => {
                 self.add_indexes(value)?;
+            }
+            Item::Aux { name, value } if name == Homes::AUX_NAME.as_bytes() => {
+                self.homes = String::from_utf8_lossy(value).parse().ok();
             }
             Item::Aux { name, value } => self.apply_aux_field(name, value),
             Item::Function(code) => self.functions.push(code.to_vec()),

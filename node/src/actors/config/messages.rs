@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use actix::{Addr, Message};
-use almandine_cluster::slot::SlotSet;
+use almandine_cluster::bootstrap::BackupSlots;
 use almandine_engine::node::effects::{ClusterRequest, SwitchoverRequest};
 use parking_lot::Mutex;
 
@@ -51,7 +51,7 @@ pub struct SwitchPrimary(pub SwitchoverRequest);
 pub struct KeyspaceLoaded {
     pub shard: Addr<ShardActor>,
     /// The slots to claim, if a new cluster node has loaded a backup.
-    pub restored: Option<SlotSet>,
+    pub restored: Option<BackupSlots>,
 }
 
 /// The result of resolving `cluster-seeds`. Sent by the actor to itself.

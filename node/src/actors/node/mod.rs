@@ -44,8 +44,8 @@ use super::handshake::Handshakes;
 use super::history::HistoryActor;
 use super::http::{self, HttpActor};
 use super::listener::{ListenerActor, Sockets};
+use super::persistence::PersistenceActor;
 use super::persistence::file_age::file_age;
-use super::persistence::{PersistenceActor, restored_slots};
 use super::rehearsal::RehearsalActor;
 use super::replication::ReplicationActor;
 use super::reply_gate::{ReplyGate, ReplyGateActor, ReplyGates, WaiterFlag};
@@ -516,13 +516,7 @@ impl Handler<Recovered> for NodeActor {
             error!(%error, "Cannot remove the record of the last clean stop; check that dir is writable");
             return System::current().stop_with_code(1);
         }
-        // Opening the AOF rewrites its manifest without the slots, so they are used only once.
-        let (restored, copies) = loaded
-            .manifest
-            .as_ref()
-            .and_then(|_| restored_slots(&self.node))
-            .map(|slots| (slots.owned, slots.copies))
-            .unzip();
+        let restored = loaded.restored.clone();
         self.start_persistence(loaded, is_complete, &ctx.address());
         self.start_replication(&ctx.address());
         let Some(shard) = self.shard.as_ref() else {
@@ -531,7 +525,7 @@ impl Handler<Recovered> for NodeActor {
 
         let served = shard.send(Serve {
             is_complete,
-            copies,
+            restored: restored.clone(),
         });
         let (config, shard) = (self.config.clone(), shard.clone());
         task::spawn(async move {

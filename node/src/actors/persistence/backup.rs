@@ -127,6 +127,11 @@ impl Persistence {
         if slots.owned != self.sealing_slots.owned {
             return Err(io::Error::other("slots moved while the backup was sealed"));
         }
+        if slots.homes != self.sealing_slots.homes {
+            return Err(io::Error::other(
+                "a database changed its kind while the backup was sealed",
+            ));
+        }
         slots.copies.union_with(&self.sealing_slots.copies);
         slots.copies.subtract(&slots.owned);
         manifest.increments.pop();
@@ -310,17 +315,8 @@ fn current_slots(node: &Node) -> Option<BackupSlots> {
             .copied_slots(shard)
             .cloned()
             .unwrap_or_default(),
+        homes: Some(view.topology.databases().homes().clone()),
     })
-}
-
-/// Returns the slots in the AOF manifest, if it comes from a backup and this node waits to form a new cluster.
-pub(in crate::actors) fn restored_slots(node: &Node) -> Option<BackupSlots> {
-    let (view, params) = (node.cluster.as_ref()?.cluster_view(), node.params());
-    if view.topology.layout().is_none() || view.topology.members().len() > 1 {
-        return None;
-    }
-    let path = manifest_path(Path::new(&params.appenddirname), &params);
-    BackupSlots::parse(&fs::read_to_string(path).ok()?)
 }
 
 fn describe(error: &LogError) -> String {

@@ -56,7 +56,6 @@ use almandine_storage::formats::disk::{Disk, RealDisk};
 use tracing::{error, info, warn};
 
 use self::aof_state::AofState;
-pub(super) use self::backup::restored_slots;
 pub use self::direct::DirectWriter;
 use self::machine::{Effect, Machine};
 use self::messages::{FinalSaveDone, Finish, Synced, WritePending};

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use actix::{Message, Recipient};
+use almandine_cluster::bootstrap::BackupSlots;
 use almandine_cluster::failover::SeqNo;
 use almandine_cluster::id::{ClusterId, ShardId};
 use almandine_cluster::refusal::Refusal;
-use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::Applied;
 use almandine_engine::clients::session::Session;
 use almandine_engine::execution::migrate_command::MigrationResult;
@@ -101,8 +101,8 @@ pub struct Load;
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct Serve {
-    /// The slots whose keys in a restored backup belong to other shards.
-    pub copies: Option<SlotSet>,
+    /// The slots of a restored backup, whose copies from migrations must be deleted.
+    pub restored: Option<BackupSlots>,
     /// Whether the files held every write that the node had acknowledged.
     pub is_complete: bool,
 }

@@ -259,12 +259,10 @@ impl Handler<Serve> for ShardActor {
         let (changes, _) = self.engine.with(|engine| {
             engine.core.set_dataset_complete(serve.is_complete);
             engine.core.serve_clients();
-            if let Some(copies) = serve.copies {
+            if let Some(backup) = &serve.restored {
                 // Only writes in a batch are journalled.
                 engine.start_batch(Moment::now());
-                copies
-                    .iter()
-                    .for_each(|slot| engine.core.delete_slot_keys(slot));
+                engine.core.delete_restored_copies(backup);
             }
             engine.core.keyspace.change_count()
         });

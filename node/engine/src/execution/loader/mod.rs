@@ -10,6 +10,7 @@ mod corrupt_tail;
 mod files;
 mod fingerprint;
 mod replay;
+mod restored;
 mod snapshot;
 
 use std::collections::VecDeque;
@@ -21,6 +22,7 @@ use std::time::{Duration, Instant};
 use std::{fmt, mem};
 
 use almandine_catalog::params::Params;
+use almandine_cluster::bootstrap::BackupSlots;
 use almandine_datatypes::Origin;
 use almandine_journal::journal::{History, Id};
 use almandine_protocol::Span;
@@ -60,6 +62,7 @@ pub struct Loader {
     /// `appendonly` when loading started.
     appendonly: bool,
     manifest: Option<Manifest>,
+    restored: Option<BackupSlots>,
     /// The files left to read. Only the last may end in a partly written command (a torn tail).
     files: VecDeque<Segment>,
     current: Option<(PathBuf, Contents)>,
@@ -122,6 +125,8 @@ pub struct Recovered {
     pub appendonly: bool,
     /// The AOF manifest, if the AOF is enabled and has files.
     pub manifest: Option<Manifest>,
+    /// The slots in that manifest, if a new cluster node has loaded a backup.
+    pub restored: Option<BackupSlots>,
     /// The replication offset after the last file.
     pub offset: u64,
     /// The replication history, if the only file is a snapshot that recorded one.
@@ -238,6 +243,7 @@ impl Loader {
                 params.runs_raft() && access == Access::Exclusive,
             ),
             manifest,
+            restored: None,
             current: None,
             conflicts: Conflicts::default(),
             session,
@@ -280,6 +286,14 @@ impl Loader {
                 .sample_times
                 .start_loading(&core.params)
                 .map_err(|(path, error)| LoadError::File(path, ReadError::Io(error)))?;
+            self.restored = self
+                .manifest
+                .as_ref()
+                .and_then(|_| restored::read_slots(core));
+        }
+        if let Some(backup) = &self.restored {
+            // Only in a whole database does a replay follow the rules between time series of different slots.
+            engine.core.assume_kinds(backup);
         }
         while started.elapsed() < budget {
             for _ in 0..UNITS_PER_CLOCK_CHECK {
@@ -434,6 +448,7 @@ impl Loader {
         Recovered {
             appendonly: self.appendonly,
             manifest: self.manifest.take(),
+            restored: self.restored.take(),
             offset: offset.unwrap_or(self.continuity.offset()),
             history,
             fingerprint: self.fingerprint,

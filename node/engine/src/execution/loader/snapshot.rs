@@ -86,6 +86,11 @@ impl Loader {
             self.continuity.record_base(history.id(), *offset);
             engine.core.forwarding.receipts.restart(Some(*offset));
         }
+        if let Some(backup) = self.restored.as_mut().filter(|it| it.homes.is_none()) {
+            // The manifest is from an earlier release, which has recorded the kinds only at BACKUP START.
+            backup.homes.clone_from(&import.homes);
+            engine.core.assume_kinds(backup);
+        }
         self.keys.0 += import.keys.0;
         self.keys.1 += import.keys.1;
         for source in &import.scripts {

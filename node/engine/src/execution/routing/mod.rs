@@ -92,7 +92,7 @@ impl Core {
     }
 
     /// Deletes the keys of a slot, and journals the deletions.
-    pub fn delete_slot_keys(&mut self, slot: Slot) {
+    pub(super) fn delete_slot_keys(&mut self, slot: Slot) {
         for db in 0..self.keyspace.dbs.count() {
             while let keys = self.keyspace.dbs[db]
                 .tables

@@ -2,9 +2,8 @@
 
 use std::net::SocketAddr;
 
-use almandine_cluster::bootstrap::{Bootstrap, LocalData};
+use almandine_cluster::bootstrap::{BackupSlots, Bootstrap, LocalData};
 use almandine_cluster::id::NodeId;
-use almandine_cluster::slot::SlotSet;
 use tracing::{info, warn};
 
 use super::{ClusterDriver, host};
@@ -57,9 +56,11 @@ impl ClusterDriver {
         Bootstrap::may_dial_seeds(&self.machine, self.local_data().as_ref())
     }
 
-    pub(super) fn start_restore(&mut self, slots: SlotSet) {
-        info!(%slots, "Claiming the slots of the restored backup");
-        self.driver.bootstrap.start_restore(&self.machine, slots);
+    pub(super) fn start_restore(&mut self, BackupSlots { owned, homes, .. }: BackupSlots) {
+        info!(slots = %owned, "Claiming the slots of the restored backup");
+        self.driver
+            .bootstrap
+            .start_restore(&self.machine, owned, homes.unwrap_or_default());
     }
 
     pub(super) fn warn_of_keys_without_slots(&self) {

@@ -27,13 +27,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use actix::Addr;
+use almandine_cluster::bootstrap::BackupSlots;
 use almandine_cluster::driver::{DataRole, DetectorInput, Driver, Input, Output};
 use almandine_cluster::failover::Event as DetectorEvent;
 use almandine_cluster::frame::{Body, Frame};
 use almandine_cluster::id::{ClusterId, NodeId};
 use almandine_cluster::machine::{Effect, Event, Machine, Voters};
 use almandine_cluster::record::Generation;
-use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::{PlanState, SettingsDigest, Topology};
 use almandine_cluster::version::ClusterVersion;
 use almandine_cluster::view::Direction;
@@ -176,7 +176,7 @@ impl ClusterDriver {
     pub(super) fn attach_command_thread(
         &mut self,
         shard: Addr<ShardActor>,
-        restored: Option<SlotSet>,
+        restored: Option<BackupSlots>,
     ) {
         self.shard = Some(shard);
         if self.had_lost_log {

@@ -49,6 +49,19 @@ pub enum Event {
     Pause { node: String, took_ms: u64 },
     /// The role of the whole deployment has changed.
     Site { role: SiteRole, cause: SiteCause },
+    /// A whole database has moved between the shards of these primaries.
+    Move {
+        database: usize,
+        from: String,
+        to: String,
+    },
+    /// A database has become whole or sharded.
+    Kind {
+        database: usize,
+        is_whole: bool,
+        /// Distinguishes the changes of a cluster, which each node records at its own time.
+        revision: u64,
+    },
     /// A client has requested a switchover or a promotion.
     Order(Author),
     /// A client has requested a change of parameters or users.
@@ -88,6 +101,7 @@ impl Incident {
             (Event::Removal { .. }, _) => {
                 self.event == other.event && self.at_ms.abs_diff(other.at_ms) < REMOVAL_MS
             }
+            (Event::Kind { .. }, _) => self.event == other.event,
             _ => self == other,
         }
     }
@@ -158,6 +172,15 @@ impl fmt::Display for Event {
                 "User {} at {} requested {} on {}",
                 it.user, it.client, it.command, it.node
             ),
+            Event::Move { database, from, to } => {
+                write!(f, "Database {database} moved from {from} to {to}")
+            }
+            Event::Kind {
+                database, is_whole, ..
+            } => {
+                let kind = if *is_whole { "whole" } else { "sharded" };
+                write!(f, "Database {database} became {kind}")
+            }
             Event::Removal { node } => write!(f, "{node} was removed, because it stayed down"),
             Event::Pause { node, took_ms } => write!(
                 f,

@@ -152,6 +152,10 @@ impl Databases {
         &self.layout.homes
     }
 
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
     /// Whether no database has ever started to change its kind.
     pub(crate) fn has_initial_kinds(&self) -> bool {
         self.revision == 0

@@ -75,3 +75,23 @@ fn keys_that_expire_during_moves_have_one_event_each() {
     let events = BTreeSet::from_iter((0..TIMERS).map(|_| subscriber.receive()));
     assert_eq!(events.len(), TIMERS);
 }
+
+#[test]
+fn the_history_lists_each_move_and_each_change_of_kind_once() {
+    let cluster = start(with_databases(), 0);
+    move_to(&cluster, 0);
+    operate(&cluster, "database sharded 3");
+    let history = operate(&cluster, "history");
+    let events = history
+        .lines()
+        .filter_map(|it| it.split_once("Database 3 "));
+    let moved = format!(
+        "moved from {} to {}",
+        cluster.host_port(1),
+        cluster.host_port(0)
+    );
+    assert_eq!(
+        Vec::from_iter(events.map(|it| it.1)),
+        ["became whole", &moved, "became sharded"]
+    );
+}

@@ -7,14 +7,14 @@ use almandine_audit::{Order, Record};
 use almandine_cluster::failover::FailoverRecord;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::incident::{Author, Event, Incident, RegionMove};
-use almandine_cluster::topology::Site;
+use almandine_cluster::topology::{Databases, MigrationPhase, Site};
 use almandine_journal::quarantine::QuarantineFile;
 use almandine_resources::moment::now_ms;
 use arc_swap::ArcSwap;
 
 use super::Node;
 use super::effects::Effect;
-use crate::cluster::announced;
+use crate::cluster::{ClusterView, announced};
 
 /// Each kind of event has this limit, so that a flood of one kind does not displace the others.
 const PER_KIND_MAX: usize = 200;
@@ -115,6 +115,36 @@ impl Node {
         };
         if self.record(site.changed_ms, event.clone()) {
             tracing::info!(site_epoch = site.epoch, "{event}");
+        }
+    }
+
+    /// Records the moves of whole databases and the changes of kind between two consecutive views.
+    pub(crate) fn record_database_changes(&self, before: &ClusterView, view: &ClusterView) {
+        // A node that joins or catches up would record old changes as new ones.
+        if !before.is_current || before.topology.cluster != view.topology.cluster {
+            return;
+        }
+        let [old, new] = [before, view].map(|it| it.topology.databases());
+        let has_home = |it: &Databases, db| it.homes().get(db).is_some();
+        for database in (0..new.count()).filter(|&db| has_home(old, db) != has_home(new, db)) {
+            let event = Event::Kind {
+                database,
+                is_whole: has_home(new, database),
+                revision: new.revision(),
+            };
+            self.record(now_ms().unsigned_abs(), event);
+        }
+        let was_active = before.topology.migrations().active().iter();
+        let completed = was_active
+            .filter_map(|it| view.topology.migrations().get(it.id))
+            .filter(|it| matches!(it.phase, MigrationPhase::Completed { .. }));
+        for migration in completed {
+            let homes = new.homes().iter();
+            for (database, _) in homes.filter(|it| migration.slots.contains(it.1)) {
+                let [from, to] =
+                    [migration.source, migration.target].map(|it| self.address_of(it.primary));
+                self.record(migration.updated_ms, Event::Move { database, from, to });
+            }
         }
     }
 

@@ -125,7 +125,10 @@ fn recorded(incident: &Incident) -> Event {
                 ..
             } => Severity::Info,
             incident::Event::Site { cause, .. } if cause != SiteCause::Promote => Severity::Info,
-            incident::Event::Order(_) | incident::Event::Setting(_) => Severity::Info,
+            incident::Event::Order(_)
+            | incident::Event::Setting(_)
+            | incident::Event::Move { .. }
+            | incident::Event::Kind { .. } => Severity::Info,
             _ => Severity::Warn,
         },
         text: incident.event.to_string(),

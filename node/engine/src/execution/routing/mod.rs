@@ -44,6 +44,7 @@ impl Engine {
         if let Some(view) = self.core.cluster.cluster_mode_view.clone() {
             self.slot_transfers
                 .refresh_slot_transfers(&mut self.core, &view);
+            self.core.node.record_database_changes(before, &view);
         }
         report_kept_keys(&self.core, before);
         release_observers(&mut self.core, before);

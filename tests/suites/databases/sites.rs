@@ -34,6 +34,13 @@ fn a_standby_takes_over_the_kinds_and_lost_writes_return_to_their_databases() {
     [1, 3].into_iter().for_each(|db| check_filled(&new, db, db));
 }
 
+#[test]
+fn follow_says_that_a_prepared_whole_database_takes_the_kind_of_the_source() {
+    let prepared = start(with_databases(), 0);
+    let line = format!("standby follow --from {} --dry-run", prepared.host_port(1));
+    assert!(operate(&prepared, &line).contains("Make database 3 sharded"));
+}
+
 /// Writes what [`fill`] does, without an endpoint.
 fn fill_valkey(valkey: &Site, db: usize) {
     let requests = Vec::from_iter((0..KEYS).map(|key| format!("SET key{key} {db}")));

@@ -80,6 +80,7 @@ pub(super) fn run(flags: &Flags) -> Result<()> {
         output::line(format_args!(
             "Plan: become a read-only standby of {source}."
         ));
+        announce_kinds(deployment);
     }
     if !refusing.is_empty() {
         output::line(format_args!(
@@ -108,6 +109,15 @@ pub(super) fn run(flags: &Flags) -> Result<()> {
         count(operation.deployment.primaries().count(), "shard")
     ));
     Ok(())
+}
+
+/// A standby takes the kinds of its source, which undoes an earlier `almandine database whole`.
+fn announce_kinds(deployment: &Deployment) {
+    for (db, _) in deployment.homes().iter() {
+        output::line(format_args!(
+            "  Make database {db} sharded, unless it is whole at the source. In a Redis or Valkey cluster, no database is."
+        ));
+    }
 }
 
 /// The node that receives the command can check only its own keys.

@@ -40,9 +40,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use almandine_catalog::params::Params;
-use almandine_engine::node::database_settings;
 use almandine_engine::node::{Node, ProcessContext};
-use almandine_engine::process::open_files;
 use almandine_node::actors::config::membership::Membership;
 use almandine_platform::service::{Daemon, Fork, detach};
 use tracing::{error, warn};
@@ -130,15 +128,10 @@ fn run(config: StartupConfig) -> ExitCode {
         }
         code
     };
-    match open_files::fit_maxclients(&mut params) {
+    match startup::complete_params(&mut params) {
         Ok(None) => {}
         Ok(Some(warning)) => warn!("{warning}"),
         Err(reason) => return fatal(&reason, ExitCode::FAILURE),
-    }
-    if !params.runs_raft()
-        && let Err(reason) = database_settings::load(&mut params)
-    {
-        return fatal(&reason, ExitCode::FAILURE);
     }
     almandine_allocator::configure(params.disable_thp);
     let pid_file = Rc::new(PidFile::new(&params.pidfile));

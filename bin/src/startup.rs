@@ -10,6 +10,8 @@ use almandine_catalog::Renames;
 use almandine_catalog::params::Params;
 use almandine_catalog::params::layers::Account;
 use almandine_engine::commands::table;
+use almandine_engine::node::database_settings;
+use almandine_engine::process::open_files;
 use almandine_platform::fs::share_volume;
 use almandine_platform::process;
 use almandine_resources::memory;
@@ -27,6 +29,14 @@ pub(crate) fn prepare(
     enter_dir(params)?;
     check_aof_access(params)?;
     almandine_acl::file::load_at_startup(params, table::index(), accounts)
+}
+
+/// Applies the stored settings of databases, and the limit on open files. Returns a warning, if any.
+pub(crate) fn complete_params(params: &mut Params) -> Result<Option<String>, String> {
+    if !params.runs_raft() {
+        database_settings::load(params)?;
+    }
+    open_files::fit_maxclients(params)
 }
 
 pub(crate) fn enter_dir(params: &Params) -> Result<(), String> {

@@ -107,6 +107,22 @@ impl Incident {
     }
 }
 
+fn describe_site(cause: SiteCause, role: SiteRole) -> &'static str {
+    match (cause, role) {
+        (SiteCause::Follow, SiteRole::Standby) => "This site became a standby",
+        (SiteCause::Follow, _) => "A standby began to follow this site",
+        (SiteCause::Switch, SiteRole::Standby) => {
+            "This site became the standby in a planned switch"
+        }
+        (SiteCause::Switch, _) => "This site became active in a planned switch",
+        (SiteCause::Promote, SiteRole::Standby) => {
+            "This site became the standby, because the other site was promoted"
+        }
+        (SiteCause::Promote, _) => "An operator promoted this site",
+        (SiteCause::Detach, _) => "The pairing with the other site was ended",
+    }
+}
+
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -154,19 +170,7 @@ impl fmt::Display for Event {
                 Some(count) => write!(f, "{node} quarantined {count} command(s) in {file}"),
                 None => write!(f, "{node} quarantined {bytes} bytes of keys in {file}"),
             },
-            Event::Site { role, cause } => f.write_str(match (cause, role) {
-                (SiteCause::Follow, SiteRole::Standby) => "This site became a standby",
-                (SiteCause::Follow, _) => "A standby began to follow this site",
-                (SiteCause::Switch, SiteRole::Standby) => {
-                    "This site became the standby in a planned switch"
-                }
-                (SiteCause::Switch, _) => "This site became active in a planned switch",
-                (SiteCause::Promote, SiteRole::Standby) => {
-                    "This site became the standby, because the other site was promoted"
-                }
-                (SiteCause::Promote, _) => "An operator promoted this site",
-                (SiteCause::Detach, _) => "The pairing with the other site was ended",
-            }),
+            Event::Site { role, cause } => f.write_str(describe_site(*cause, *role)),
             Event::Order(it) | Event::Setting(it) => write!(
                 f,
                 "User {} at {} requested {} on {}",

@@ -82,7 +82,7 @@ const RISKS: &[Risk] = &[
     (
         |it| it.stray_keys.is_some(),
         "keys that no client can read, because other shards own their slots, are on",
-        "Run `almandine repair --dry-run` to see them, and `almandine repair` to move them to those shards. Backups omit them until then.",
+        "Run `almandine repair --dry-run` to see them, and `almandine repair` to move them to those shards. A restore skips them until then.",
     ),
     (
         |it| it.tier.is_some_and(|it| it.has_damage),
@@ -461,7 +461,7 @@ fn by_refusal(facts: &Facts, node: &NodeFacts) -> Option<(String, &'static str)>
 fn memory_remedy(mode: Mode) -> &'static str {
     match mode {
         Mode::Cluster => {
-            "Raise maxmemory on all nodes of the shard, delete keys, or add a shard with `almandine scale`."
+            "Raise maxmemory on all nodes of the shard, delete keys, or add a shard with `almandine scale`. A whole database moves there only with `almandine database move`."
         }
         Mode::Standalone | Mode::Group => "Raise maxmemory on all nodes, or delete keys.",
     }

@@ -198,6 +198,22 @@ fn the_settings_outlast_a_failover_and_a_switch_of_sites() {
 }
 
 #[test]
+fn simultaneous_settings_for_different_databases_all_take_effect() {
+    let group = Site::group(plan(), 3);
+    std::thread::scope(|scope| {
+        for db in 0..6 {
+            let port = group.port(db % 3);
+            scope
+                .spawn(move || run(port, &format!("database set {db} --maxmemory 1000")).success());
+        }
+    });
+    let all = "[database-maxmemory, 0 1000 1 1000 2 1000 3 1000 4 1000 5 1000]";
+    group.await_all("the settings", |node| {
+        direct(&group, node, 0).call("CONFIG GET database-maxmemory") == all
+    });
+}
+
+#[test]
 fn a_limit_follows_a_whole_database_and_is_divided_for_a_sharded_one() {
     let cluster = start(with_databases(), 0);
     operate(&cluster, "database set 3 --maxmemory 1mb");

@@ -4,9 +4,9 @@ mod bystander;
 mod copies;
 mod kinds;
 mod limits;
+mod moves;
 mod neighbours;
 mod restores;
-mod moves;
 mod sites;
 mod strays;
 

@@ -8,6 +8,7 @@ use almandine_tests::contents::{self, samples};
 use almandine_tests::process::Directory;
 use almandine_tests::resp::info_field;
 
+use super::limits::write;
 use super::{check_filled, direct, endpoint, fill, operate, row, start, with_databases};
 use crate::backups::point_in_time::Recorder;
 use crate::endpoint::connection::Connection;
@@ -251,4 +252,30 @@ fn recover_names_the_whole_databases_of_a_lost_shard_and_how_to_refill_them() {
         &format!("restore {} {flags}", path(&dir, "backup")),
     );
     check_filled(&cluster, 3, 3);
+}
+
+#[test]
+fn a_restore_of_one_database_succeeds_beside_a_full_cache_but_not_beyond_its_limit() {
+    let source = Site::group(plan().endpoints(), 1);
+    let dir = Directory::new();
+    let recorder = Recorder::start(&dir, source.port(0), "");
+    let restore = recorder.mark(|| assert_eq!(write(&mut endpoint(&source, 3), "row", 300), 0));
+    let target = start_node(&[
+        "--maxmemory",
+        "12mb",
+        "--maxmemory-policy",
+        "allkeys-random",
+    ]);
+    let open = |db| Connection::open(target.address()).after(&[&format!("SELECT {db}")]);
+    assert_eq!(write(&mut open(0), "page", 1500), 0);
+    run(port(&target), &format!("{restore} --db 3")).success();
+    open(3).check("DBSIZE", "300");
+
+    let backup = path(&dir, "one");
+    operate(&source, &format!("backup {backup} --db 3"));
+    run(port(&target), "database set 2 --maxmemory 10kb").success();
+    open(2).check("SET kept v", "OK");
+    let line = format!("restore {backup} --db 3 --into-db 2 --flush --yes");
+    assert_refused(port(&target), &line, "its limit is");
+    open(2).check("GET kept", "v");
 }

@@ -8,7 +8,10 @@ use almandine_tests::resp::Value;
 use super::moves::key_in_home;
 use super::{KEYS, check_filled, direct, endpoint, fill, operate, start, with_databases};
 use crate::endpoint::connection::Connection;
-use crate::fixture::{assert_refused, copy_files, path, run, wait_for_status, wait_until_healthy};
+use crate::endpoint::connection::Connection;
+use crate::fixture::{
+    assert_refused, copy_files, path, run, start_node, wait_for_status, wait_until_healthy,
+};
 use crate::standby::fixture::Site;
 
 /// The slot of the key `b`, which the first shard owns.
@@ -55,7 +58,22 @@ fn stray_keys_of_both_kinds_are_reported_and_repaired_without_losing_either_vers
     };
     wait_for_status(port, is_reported);
     let backup = run(port, &format!("backup {}", path(&dir, "backup")));
-    assert!(backup.err.contains("OMITS 102 keys"), "{backup:?}");
+    assert!(
+        backup.err.contains("has 102 keys in slots of other shards"),
+        "{backup:?}"
+    );
+    let (scratch, file) = (start_node(&[]), path(&dir, "copy.rdb"));
+    for shard in 1..=2 {
+        let name = format!("backup/shard-{shard}.rdb");
+        std::fs::copy(dir.path(&name), &file).unwrap();
+        run(
+            scratch.address().port(),
+            &format!("restore {file} --replace"),
+        )
+        .success();
+    }
+    let mut restored = Connection::open(scratch.address()).after(&["SELECT 3"]);
+    restored.check("DBSIZE", "100");
     endpoint(&cluster, 2).check(&format!("SET {key} new"), "OK");
 
     assert!(operate(&cluster, "repair --dry-run").contains("102"));

@@ -175,7 +175,7 @@ fn warn_of_stray_keys(deployment: &Deployment) {
     for node in &deployment.nodes {
         if let Some(keys) = node.health.vitals.stray_keys {
             output::notice(format!(
-                "warning: the backup OMITS {} that {node} has in slots of other shards; run `almandine repair`, and back up again",
+                "warning: {node} has {} in slots of other shards. They are in its file, but a restore of the backup skips them; run `almandine repair`, and back up again",
                 output::count(keys.get(), "key")
             ));
         }

@@ -267,7 +267,7 @@ impl Loader {
 }
 
 /// Whether the shard of `primary` can have keys of `db`. `None` stands for all databases.
-pub(crate) fn holds_database(deployment: &Deployment, primary: &Node, db: Option<u32>) -> bool {
+fn holds_database(deployment: &Deployment, primary: &Node, db: Option<u32>) -> bool {
     let home = db.and_then(|db| deployment.homes().get(db as usize));
     home.is_none_or(|slot| primary.slots.contains(slot))
 }

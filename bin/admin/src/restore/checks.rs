@@ -5,11 +5,11 @@ use std::thread;
 use almandine_cluster::topology::Homes;
 use anyhow::{Result, bail, ensure};
 
-use super::inventory::Inventory;
+use super::inventory::{Database, Inventory};
 use super::{Contents, Flags};
 use crate::client::Connector;
-use crate::deployment::{Deployment, Node, POLL_INTERVAL};
-use crate::loader::holds_database;
+use crate::deployment::{Deployment, Node, POLL_INTERVAL, Usages, optional};
+use crate::members::database::read_settings;
 use crate::output;
 
 /// The primaries are not counted at the same instant, so one count can miss slots that are changing owner.
@@ -100,6 +100,45 @@ pub(super) fn check_capacity(
     Ok(warnings)
 }
 
+/// Fails if a database would exceed its limit in the target, and so refuse or evict some of the restored keys.
+pub(super) fn check_database_limits(
+    connector: &Connector,
+    target: &Deployment,
+    inventory: &Inventory,
+) -> Result<()> {
+    let settings = target
+        .informant()
+        .map(|node| optional(read_settings(connector, node)));
+    let limits = settings
+        .transpose()?
+        .flatten()
+        .map(|it| it.database_maxmemory);
+    for (db, limit) in limits.unwrap_or_default() {
+        let needed = inventory.databases.get(&db).map_or(0, Database::bytes);
+        ensure!(
+            limit == 0 || needed <= limit,
+            "database {db} would receive {}, but its limit is {}; raise that with `almandine database set {db} --maxmemory SIZE`",
+            output::bytes(needed),
+            output::bytes(limit)
+        );
+    }
+    Ok(())
+}
+
+/// Returns how many keys the primaries have evicted from `db`.
+pub(super) fn evictions_in(
+    connector: &Connector,
+    target: &Deployment,
+    db: Option<u32>,
+) -> Result<Option<u64>> {
+    let read = |db| {
+        Ok(Usages::read(connector, target)?
+            .get(db as usize)
+            .evicted_keys)
+    };
+    db.map(read).transpose()
+}
+
 /// Names the databases that the restore would make whole on `primary`, if any.
 fn advise_sharding(target: &Deployment, homes: &Homes, primary: &Node) -> String {
     let current = target.homes();
@@ -112,11 +151,10 @@ fn advise_sharding(target: &Deployment, homes: &Homes, primary: &Node) -> String
     format!(", or pass --sharded {numbers} to distribute the keys over all shards")
 }
 
-/// Fails if the target has dropped keys that it acknowledged.
+/// Fails if the target has dropped keys that it acknowledged. `evictions` is the earlier result of [`evictions_in`].
 pub(super) fn check_result(
-    flags: &Flags,
     connector: &Connector,
-    before: &Deployment,
+    (before, evictions): (&Deployment, Option<u64>),
     contents: &Contents,
 ) -> Result<()> {
     let (inventory, db) = (&contents.inventory, contents.source.target_db());
@@ -126,19 +164,16 @@ pub(super) fn check_result(
         let policy = node.get("maxmemory_policy").unwrap_or_default();
         has_ttls || !policy.starts_with("volatile-")
     };
-    let is_countable =
-        db.is_some() && contents.history.is_none() && (flags.flush || keys_in(before, db) == 0);
     let mut found = 0;
     for _ in 0..COUNT_ATTEMPTS {
         let after = before.refresh(connector)?;
         found = keys_in(&after, db);
-        if is_countable && found >= inventory.live {
-            // Any evicted keys were those of other databases.
-            return Ok(());
-        }
-        let has_them =
-            |node: &&Node| holds_database(&after, after.primary_of(node).unwrap_or(node), db);
-        for node in after.nodes.iter().filter(has_them).filter(may_evict_them) {
+        ensure!(
+            contents.history.is_some() || evictions_in(connector, &after, db)? <= evictions,
+            "the database has evicted keys; raise its limit, or maxmemory"
+        );
+        let nodes = after.nodes.iter().filter(|_| db.is_none());
+        for node in nodes.filter(may_evict_them) {
             let earlier = before
                 .by_id(&node.id)
                 .and_then(|node| node.number("evicted_keys"));

@@ -20,7 +20,9 @@ use almandine_protocol::Value;
 use almandine_storage::formats::rdb::Item;
 use anyhow::{Context, Result, bail, ensure};
 
-use self::checks::{check_capacity, check_result, keys_in, not_empty};
+use self::checks::{
+    check_capacity, check_database_limits, check_result, evictions_in, keys_in, not_empty,
+};
 use self::code::Existing;
 pub use self::command::{CommandLookup, RecordedCommand};
 use self::history::History;
@@ -162,9 +164,10 @@ pub(crate) fn run(flags: &Flags, lookup: CommandLookup) -> Result<()> {
         (_, Some(_)) => "repeat it with --replace",
         _ => "repeat it with --replace or --flush",
     };
+    let evictions = evictions_in(&connector, &before, contents.source.target_db())?;
     interrupt::explain(format!("The target is partly restored; {remedy}."));
     write(flags, &connector, &contents, &mut loader)
-        .and_then(|()| check_result(flags, &connector, &before, &contents))
+        .and_then(|()| check_result(&connector, (&before, evictions), &contents))
         .with_context(|| format!("the restore is incomplete ({remedy})"))?;
     output::line(format!("Restored {summary}."));
     // Last, so that applications cannot log in while keys are missing.
@@ -264,6 +267,7 @@ fn prepare(
             not_empty(flags, db, "function libraries")
         );
     }
+    check_database_limits(connector, loader.deployment(), &inventory)?;
     let warnings = check_capacity(flags, loader.deployment(), &inventory, &homes, db)?;
     inventory.warnings.extend(warnings);
     Ok((

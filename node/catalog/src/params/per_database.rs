@@ -1,6 +1,6 @@
 //! The parameters that give single databases a policy or a limit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use almandine_protocol::number;
 
@@ -13,7 +13,8 @@ pub const DATABASE_LIMITS: &str = "database-maxmemory";
 /// A value for some databases, by their numbers.
 pub type ByDatabase<T> = BTreeMap<usize, T>;
 
-/// Pairs of a database number and a value of the inner kind.
+/// Pairs of a database number and a value of the inner kind. After the word `change`, they leave the other databases as they
+/// are, so that two operators do not undo each other's settings, and the value `default` removes an entry.
 pub(super) struct PerDatabase<K>(pub(super) K);
 
 impl<K: Kind> Kind for PerDatabase<K> {
@@ -22,17 +23,26 @@ impl<K: Kind> Kind for PerDatabase<K> {
 
     fn read(&self, words: &[&[u8]], parsed: &mut Self::Value) -> Result<(), ParamError> {
         const RULE: &str = "expected pairs of a database number and a value, each number once";
-        parsed.clear();
-        for pair in words.chunks(2) {
+        let (mut values, pairs) = match words {
+            [b"change", pairs @ ..] => (std::mem::take(parsed), pairs),
+            pairs => (ByDatabase::new(), pairs),
+        };
+        let mut named = BTreeSet::new();
+        for pair in pairs.chunks(2) {
             let [db, text] = pair else {
                 return Err(ParamError::new(RULE));
             };
             let db = number::parse_u64(db).and_then(|db| usize::try_from(db).ok());
-            let db = db.filter(|db| !parsed.contains_key(db));
-            let mut value = K::Value::default();
-            self.0.read(&[text], &mut value)?;
-            parsed.insert(db.ok_or(ParamError::new(RULE))?, value);
+            let db = db
+                .filter(|db| !named.contains(db))
+                .ok_or(ParamError::new(RULE))?;
+            named.insert(db);
+            values.remove(&db);
+            if *text != b"default" {
+                self.0.read(&[text], values.entry(db).or_default())?;
+            }
         }
+        *parsed = values;
         Ok(())
     }
 
@@ -45,7 +55,7 @@ impl<K: Kind> Kind for PerDatabase<K> {
     }
 
     fn synopsis(&self) -> String {
-        "[database value]...".into()
+        "[change] [database value]...".into()
     }
 }
 
@@ -78,7 +88,11 @@ mod tests {
     fn pairs_are_normalised_and_malformed_ones_refused() {
         let (param, _) = Params::find(DATABASE_LIMITS.as_bytes()).unwrap();
         let mut params = Params::default();
-        for (text, printed) in [("7 1kb 2 5", "2 5 7 1024"), ("", "")] {
+        for (text, printed) in [
+            ("7 1kb 2 5", "2 5 7 1024"),
+            ("change 2 default 3 9", "3 9 7 1024"),
+            ("", ""),
+        ] {
             param.set(&mut params, &[text.as_bytes()]).unwrap();
             assert_eq!(param.get(&params), printed.as_bytes());
         }

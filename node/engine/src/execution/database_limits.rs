@@ -6,7 +6,7 @@ use super::Core;
 use super::admission::{Restrictions, Row};
 use super::eviction::{EvictionProgress, evict_key, growth_estimate};
 use super::own_writes::Writer;
-use super::victim_pool::Scope;
+use super::victim_pool::{Eligible, Scope};
 use crate::process::scheduler::{Priority, Work};
 
 /// A refused request and a tick count as a change of this many bytes, so that the gauge soon notices removed elements.
@@ -64,8 +64,10 @@ pub(super) fn make_room(
 }
 
 fn evict_one(core: &mut Core, db: usize, tolerated: usize) -> EvictionProgress {
-    // A replica applies the evictions of its primary.
-    if core.keyspace.dbs[db].excess() <= tolerated || core.role.is_replica() || !core.is_serving() {
+    // A replica applies the evictions of its primary, and a replay those of its recording.
+    let is_enforced =
+        core.is_serving() && !core.role.is_replica() && !core.registries.restore.locks(db);
+    if !is_enforced || core.keyspace.dbs[db].excess() <= tolerated {
         return EvictionProgress::WithinLimit;
     }
     let stopping = Restrictions::of_writer(Writer::Eviction, core);
@@ -75,8 +77,12 @@ fn evict_one(core: &mut Core, db: usize, tolerated: usize) -> EvictionProgress {
     if !stopping.is_empty() {
         return EvictionProgress::Exhausted;
     }
-    let scope = Scope::Database(db, core.params.policy_of(db));
-    let Some((db, key)) = core.keyspace.next_victim(scope, &core.params) else {
+    let eligible = Eligible {
+        scope: Scope::Database(db, core.params.policy_of(db)),
+        params: &core.params,
+        restore: &core.registries.restore,
+    };
+    let Some((db, key)) = core.keyspace.next_victim(eligible) else {
         return EvictionProgress::Exhausted;
     };
     evict_key(core, db, &key);

@@ -17,7 +17,7 @@ use super::admission::{Restrictions, Row};
 use super::client_eviction::client_excess;
 use super::own_writes::Writer;
 use super::tier::spilling;
-use super::victim_pool::{Scope, all_evictable_keys, policies_in_turn};
+use super::victim_pool::{Eligible, Scope, all_evictable_keys, policies_in_turn};
 use crate::process::scheduler::{Priority, Work};
 use crate::stats::latency;
 
@@ -343,12 +343,17 @@ fn choose_victim(core: &mut Core) -> Choice {
 /// Skips keys that a snapshot must save first, since they would free nothing; the snapshot saves them next.
 fn choose_within(core: &mut Core, scope: Scope) -> Choice {
     for _ in 0..UNSAVED_SKIPS_MAX {
-        let mut victim = core.keyspace.next_victim(scope, &core.params);
+        let eligible = Eligible {
+            scope,
+            params: &core.params,
+            restore: &core.registries.restore,
+        };
+        let mut victim = core.keyspace.next_victim(eligible);
         if victim
             .as_ref()
             .is_some_and(|(db, key)| spilling::is_futile_victim(core, *db, key))
         {
-            victim = core.keyspace.next_warm_victim(scope, &core.params);
+            victim = core.keyspace.next_warm_victim(eligible);
         }
         match victim {
             None => return Choice::NoCandidate,

@@ -13,7 +13,7 @@ use almandine_storage::keyspace::tier::PartReads;
 use almandine_storage::{Cause, Databases, Kind, LazyCauses, Rng, Thresholds};
 
 use super::prefetch::likely_key;
-use super::victim_pool::{Scope, VictimPools, warm_victim};
+use super::victim_pool::{Eligible, VictimPools, warm_victim};
 use crate::clients::session::{LargeRequest, SplicedValues};
 use crate::commands::{Call, Command, CommandResult, KeyHandler, Memory};
 use crate::node::lazyfree::Lazyfree;
@@ -125,22 +125,13 @@ impl Keyspace {
     }
 
     /// Returns the database and the key to evict next, or `None` if the policy allows none.
-    pub(super) fn next_victim(
-        &mut self,
-        scope: Scope,
-        params: &Params,
-    ) -> Option<(usize, Vec<u8>)> {
-        self.victims
-            .next(&mut self.dbs, &mut self.rng, scope, params)
+    pub(super) fn next_victim(&mut self, eligible: Eligible<'_>) -> Option<(usize, Vec<u8>)> {
+        self.victims.next(&mut self.dbs, &mut self.rng, eligible)
     }
 
     /// Like [`Keyspace::next_victim`], among the keys whose values are in memory.
-    pub(super) fn next_warm_victim(
-        &mut self,
-        scope: Scope,
-        params: &Params,
-    ) -> Option<(usize, Vec<u8>)> {
-        warm_victim(&self.dbs, &mut self.rng, scope, params)
+    pub(super) fn next_warm_victim(&mut self, eligible: Eligible<'_>) -> Option<(usize, Vec<u8>)> {
+        warm_victim(&self.dbs, &mut self.rng, eligible)
     }
 
     /// Evicts a key. Returns the bytes freed on this thread, or `None` if the key no longer exists.

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use almandine_catalog::params::{Params, Policy};
 use almandine_storage::{Candidate, Databases, Db, Rng};
 
+use crate::clients::restore::RestoreLock;
+
 /// Number of candidates that are kept between evictions.
 const POOL_SIZE: usize = 16;
 
@@ -16,31 +18,37 @@ pub(super) enum Scope {
     Database(usize, Policy),
 }
 
-impl Scope {
+/// The keys from which one victim is chosen.
+#[derive(Clone, Copy)]
+pub(super) struct Eligible<'a> {
+    pub(super) scope: Scope,
+    pub(super) params: &'a Params,
+    /// A recorded command has its original effect only if no key of its database is evicted.
+    pub(super) restore: &'a RestoreLock,
+}
+
+impl Eligible<'_> {
     fn policy(self) -> Policy {
-        let (Scope::Policy(policy) | Scope::Database(_, policy)) = self;
+        let (Scope::Policy(policy) | Scope::Database(_, policy)) = self.scope;
         policy
     }
 
-    fn includes(self, db: usize, params: &Params) -> bool {
-        match self {
-            Scope::Policy(policy) => params.policy_of(db) == policy,
+    fn includes(self, db: usize) -> bool {
+        let is_in_scope = match self.scope {
+            Scope::Policy(policy) => self.params.policy_of(db) == policy,
             Scope::Database(only, _) => db == only,
-        }
+        };
+        is_in_scope && !self.restore.locks(db)
     }
 
     /// Returns its databases that have keys.
-    fn databases<'a>(
-        self,
-        dbs: &'a Databases,
-        params: &'a Params,
-    ) -> impl Iterator<Item = (usize, &'a Db)> {
-        let numbers = match self {
+    fn databases(self, dbs: &Databases) -> impl Iterator<Item = (usize, &Db)> {
+        let numbers = match self.scope {
             Scope::Policy(_) => 0..dbs.count(),
             Scope::Database(db, _) => db..db + 1,
         };
         let all = numbers.map(|db| (db, &dbs[db]));
-        all.filter(move |(db, keys)| !keys.is_empty() && self.includes(*db, params))
+        all.filter(move |(db, keys)| !keys.is_empty() && self.includes(*db))
     }
 }
 
@@ -86,16 +94,15 @@ impl VictimPools {
         &mut self,
         dbs: &mut Databases,
         rng: &mut Rng,
-        scope: Scope,
-        params: &Params,
+        eligible: Eligible<'_>,
     ) -> Option<(usize, Vec<u8>)> {
-        let pool = self.0.entry(scope).or_default();
-        match scope.policy() {
+        let pool = self.0.entry(eligible.scope).or_default();
+        match eligible.policy() {
             Policy::NoEviction => None,
             Policy::AllkeysRandom | Policy::VolatileRandom => {
-                pool.random_victim(dbs, rng, scope, params)
+                pool.random_victim(dbs, rng, eligible)
             }
-            _ => pool.pooled_victim(dbs, rng, scope, params),
+            _ => pool.pooled_victim(dbs, rng, eligible),
         }
     }
 
@@ -129,14 +136,13 @@ impl VictimPool {
         &mut self,
         dbs: &mut Databases,
         rng: &mut Rng,
-        scope: Scope,
-        params: &Params,
+        eligible: Eligible<'_>,
     ) -> Option<(usize, Vec<u8>)> {
-        let (count, only_volatile) = (dbs.count(), scope.policy().only_volatile());
+        let (count, only_volatile) = (dbs.count(), eligible.policy().only_volatile());
         for _ in 0..count {
             self.next_db = (self.next_db + 1) % count;
             let db = self.next_db;
-            if scope.includes(db, params)
+            if eligible.includes(db)
                 && let Some(candidate) = dbs[db].sampler().candidate(rng, only_volatile)
             {
                 return Some((db, candidate.key().to_vec()));
@@ -150,16 +156,15 @@ impl VictimPool {
         &mut self,
         dbs: &mut Databases,
         rng: &mut Rng,
-        scope: Scope,
-        params: &Params,
+        eligible: Eligible<'_>,
     ) -> Option<(usize, Vec<u8>)> {
-        let policy = scope.policy();
-        while self.fill_pool(dbs, rng, scope, params) {
+        let policy = eligible.policy();
+        while self.fill_pool(dbs, rng, eligible) {
             while let Some(Victim { db, key, .. }) = self.pool.pop() {
                 // Since it was sampled, the key may have lost its TTL, been protected by the BLESS command, or been
                 // hidden from clients because its slot has migrated to another shard. Its database may have got another policy.
                 let keys = &mut dbs[db];
-                if keys.tables.hides_key(&key) || !scope.includes(db, params) {
+                if keys.tables.hides_key(&key) || !eligible.includes(db) {
                     continue;
                 }
                 let is_evictable = !policy.only_volatile() || keys.expire_at(&key) != Some(None);
@@ -173,11 +178,11 @@ impl VictimPool {
     }
 
     /// Samples candidates into the pool. Returns false if there are none.
-    fn fill_pool(&mut self, dbs: &Databases, rng: &mut Rng, scope: Scope, params: &Params) -> bool {
-        let policy = scope.policy();
+    fn fill_pool(&mut self, dbs: &Databases, rng: &mut Rng, eligible: Eligible<'_>) -> bool {
+        let policy = eligible.policy();
         let (only_volatile, mut has_any) = (policy.only_volatile(), false);
-        for (db, keys) in scope.databases(dbs, params) {
-            let mut left = params.maxmemory_samples;
+        for (db, keys) in eligible.databases(dbs) {
+            let mut left = eligible.params.maxmemory_samples;
             while left > 0 {
                 let before = left;
                 for candidate in keys.sampler().candidates(rng, only_volatile).take(left) {
@@ -228,18 +233,17 @@ fn rank(policy: Policy, candidate: &Candidate<'_>) -> u64 {
 pub(super) fn warm_victim(
     dbs: &Databases,
     rng: &mut Rng,
-    scope: Scope,
-    params: &Params,
+    eligible: Eligible<'_>,
 ) -> Option<(usize, Vec<u8>)> {
     const DRAWS_MAX: usize = 1024;
-    let policy = scope.policy();
+    let policy = eligible.policy();
     let mut found = Vec::new();
-    for (db, keys) in scope.databases(dbs, params) {
+    for (db, keys) in eligible.databases(dbs) {
         let drawn =
             (0..DRAWS_MAX).map_while(|_| keys.sampler().candidate(rng, policy.only_volatile()));
         let warm = drawn.filter(|candidate| !keys.tables.cold_keys().contains(candidate.key()));
         found.extend(
-            warm.take(params.maxmemory_samples)
+            warm.take(eligible.params.maxmemory_samples)
                 .map(|candidate| (db, candidate)),
         );
     }

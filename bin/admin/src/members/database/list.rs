@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::settings;
 use crate::client::Target;
-use crate::deployment::{DatabaseRow, Deployment, Mode, Usage, Usages};
+use crate::deployment::{DatabaseRow, Deployment, Mode, Usage, Usages, optional};
 use crate::output;
 
 const USAGE_COLUMNS: [&str; 6] = ["MEMORY", "LIMIT", "POLICY", "EVICTED", "HITS", "MISSES"];
@@ -51,7 +51,7 @@ pub(super) fn list(flags: &ListFlags) -> Result<()> {
     let connector = flags.target.connector()?;
     let deployment = Deployment::survey(&connector, &connector.seed)?;
     let informant = deployment.informant().context("no node is reachable")?;
-    let params = crate::deployment::optional(settings::read(&connector, informant))?;
+    let params = optional(settings::read(&connector, informant))?;
     let usages = Usages::read(&connector, &deployment)?;
     let has_settings = |db| {
         let mut all = params.iter();

@@ -2,9 +2,9 @@
 
 use almandine_catalog::params::kind::{Int, Keywords, Kind, OneOf};
 use almandine_catalog::params::{DATABASE_LIMITS, DATABASE_POLICIES, Param, Params, Policy};
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 
-use crate::client::Connector;
+use crate::client::{Connector, Fields};
 use crate::deployment::{Deployment, Mode, Node, Role, Usages};
 use crate::members::operation::{CommonFlags, Operation};
 use crate::output;
@@ -54,7 +54,7 @@ fn param(name: &str) -> &'static Param {
 }
 
 /// Returns the parameters of `node` that concern its databases. An earlier release has no settings for single ones.
-pub(super) fn read(connector: &Connector, node: &Node) -> Result<Params> {
+pub(crate) fn read(connector: &Connector, node: &Node) -> Result<Params> {
     let names = [
         "maxmemory-policy",
         "databases",
@@ -64,7 +64,7 @@ pub(super) fn read(connector: &Connector, node: &Node) -> Result<Params> {
     let mut connection = connector.connect(&node.address)?;
     let reply = connection.call(&[&["CONFIG", "GET"], &names[..]].concat())?;
     let mut params = Params::default();
-    for (name, value) in crate::client::Fields::from_pairs(reply).iter() {
+    for (name, value) in Fields::from_pairs(reply).iter() {
         if names.contains(&name) {
             let result = param(name).set(&mut params, &[value.as_bytes()]);
             result.map_err(|error| anyhow!("{node} has an unknown {name}: {error}"))?;
@@ -95,24 +95,79 @@ fn check_releases(connector: &Connector, deployment: &Deployment) -> Result<()> 
     Ok(())
 }
 
-fn changed(before: &Params, flags: &SetFlags) -> Params {
-    let (mut after, db) = (before.clone(), flags.database);
-    match flags.maxmemory_policy {
-        Some(PolicyChoice::Own(policy)) => drop(after.database_maxmemory_policy.insert(db, policy)),
-        Some(PolicyChoice::Default) => drop(after.database_maxmemory_policy.remove(&db)),
-        None => {}
+impl SetFlags {
+    /// Returns the parameters to set, with values that leave the other databases alone.
+    fn assignments(&self) -> Vec<(&'static str, String)> {
+        let policy = self.maxmemory_policy.map(|choice| match choice {
+            PolicyChoice::Own(policy) => policy.keyword().to_owned(),
+            PolicyChoice::Default => "default".to_owned(),
+        });
+        let limit = self.maxmemory.map(|bytes| match bytes {
+            0 => "default".to_owned(),
+            bytes => bytes.to_string(),
+        });
+        let all = [(DATABASE_POLICIES, policy), (DATABASE_LIMITS, limit)].into_iter();
+        let change = |(name, value): (_, Option<String>)| {
+            Some((name, format!("change {} {}", self.database, value?)))
+        };
+        all.filter_map(change).collect()
     }
-    match flags.maxmemory {
-        Some(0) => drop(after.database_maxmemory.remove(&db)),
-        Some(bytes) => drop(after.database_maxmemory.insert(db, bytes)),
-        None => {}
+
+    fn applied_to(&self, params: &Params) -> Result<Params> {
+        let mut after = params.clone();
+        for (name, value) in self.assignments() {
+            let result = param(name).set(&mut after, &[value.as_bytes()]);
+            result.map_err(|error| anyhow!("{name}: {error}"))?;
+        }
+        Ok(after)
     }
-    after
+
+    fn are_in_effect(&self, connector: &Connector, node: &Node) -> Result<bool> {
+        let now = read(connector, node)?;
+        let wanted = self.applied_to(&now)?;
+        Ok(
+            now.database_maxmemory_policy == wanted.database_maxmemory_policy
+                && now.database_maxmemory == wanted.database_maxmemory,
+        )
+    }
 }
 
-fn texts(params: &Params) -> [String; 2] {
-    let text = |name| String::from_utf8_lossy(&param(name).get(params)).into_owned();
-    [DATABASE_POLICIES, DATABASE_LIMITS].map(text)
+/// Checks the change, prints it, and returns the parameters that it leads to.
+fn plan(connector: &Connector, deployment: &Deployment, flags: &SetFlags) -> Result<Params> {
+    ensure!(
+        deployment.standby().is_none(),
+        "a standby takes the settings from the active site; run the command there"
+    );
+    let primary = deployment.primaries().find(|it| it.info.is_ok());
+    let before = read(connector, primary.context("no primary is reachable")?)?;
+    let count = match deployment.mode {
+        Mode::Cluster => deployment.database_count(),
+        _ => before.databases,
+    };
+    let db = flags.database;
+    ensure!(
+        db < count,
+        "there is no database {db}; the highest number is {}",
+        count - 1
+    );
+    check_releases(connector, deployment)?;
+    let after = flags.applied_to(&before)?;
+    output::line(format_args!(
+        "Plan: give database {db} {}.",
+        describe(&after, db)
+    ));
+    if let Some(&limit) = after.database_maxmemory.get(&db) {
+        let usage = Usages::read(connector, deployment)?.get(db);
+        let outcome = match after.policy_of(db) {
+            Policy::NoEviction => "its writes will get OOM",
+            _ => "it will evict keys",
+        };
+        if usage.bytes > limit {
+            let size = output::bytes(usage.bytes);
+            output::line(format_args!("  It has about {size}, so {outcome}."));
+        }
+    }
+    Ok(after)
 }
 
 pub(super) fn set(flags: &SetFlags) -> Result<()> {
@@ -120,75 +175,34 @@ pub(super) fn set(flags: &SetFlags) -> Result<()> {
     operation.require_quorum()?;
     operation.refresh()?;
     let (deployment, connector) = (operation.deployment.clone(), operation.connector.clone());
-    if deployment.standby().is_some() {
-        bail!("a standby takes the settings from the active site; run the command there");
-    }
-    let primary = deployment.primaries().find(|it| it.info.is_ok());
-    let (db, before) = (
-        flags.database,
-        read(&connector, primary.context("no primary is reachable")?)?,
-    );
-    let count = match deployment.mode {
-        Mode::Cluster => deployment.database_count(),
-        _ => before.databases,
-    };
-    ensure!(
-        db < count,
-        "there is no database {db}; the highest number is {}",
-        count - 1
-    );
-    check_releases(&connector, &deployment)?;
-    let after = changed(&before, flags);
-    output::line(format_args!(
-        "Plan: give database {db} {}.",
-        describe(&after, db)
-    ));
-    if let Some(&limit) = after.database_maxmemory.get(&db) {
-        let usage = Usages::read(&connector, &deployment)?.get(db);
-        if usage.bytes > limit {
-            let outcome = match after.policy_of(db) {
-                Policy::NoEviction => "its writes will get OOM",
-                _ => "it will evict keys",
-            };
-            output::line(format_args!(
-                "  It has about {}, so {outcome}.",
-                output::bytes(usage.bytes)
-            ));
-        }
-    }
+    let after = plan(&connector, &deployment, flags)?;
     if flags.common.stops_after_plan() {
         return Ok(());
     }
-    let [policies, limits] = texts(&after);
-    let request = [
-        "CONFIG",
-        "SET",
-        DATABASE_POLICIES,
-        &policies,
-        DATABASE_LIMITS,
-        &limits,
-    ];
-    let reachable = || deployment.nodes.iter().filter(|it| it.info.is_ok());
+    let (assignments, mut request) = (flags.assignments(), vec!["CONFIG", "SET"]);
+    request.extend(
+        assignments
+            .iter()
+            .flat_map(|(name, value)| [*name, value.as_str()]),
+    );
     if deployment.mode == Mode::Standalone {
         // Its replicas share no settings, and one of them may take over.
-        reachable().try_for_each(|node| operation.call(node, &request))?;
-        for node in deployment.nodes.iter().filter(|it| it.info.is_err()) {
-            output::notice(format_args!(
-                "warning: {node} is unreachable; repeat the command when it is back"
-            ));
+        for node in &deployment.nodes {
+            match node.info {
+                Ok(_) => operation.call(node, &request)?,
+                Err(_) => output::notice(format_args!(
+                    "warning: {node} is unreachable; repeat the command when it is back"
+                )),
+            }
         }
     } else {
         operation.commit(&request)?;
         operation.wait_for("the primaries to apply the setting", |now| {
-            let has_applied = |node| {
-                read(&connector, node).is_ok_and(|it| texts(&changed(&it, flags)) == texts(&it))
-            };
-            Ok(now
-                .primaries()
-                .filter(|it| it.info.is_ok())
-                .all(has_applied))
+            let mut primaries = now.primaries().filter(|it| it.info.is_ok());
+            Ok(primaries.all(|it| flags.are_in_effect(&connector, it).unwrap_or(false)))
         })?;
     }
+    let db = flags.database;
     output::line(format_args!("Database {db} has {}.", describe(&after, db)));
     Ok(())
 }

@@ -45,8 +45,18 @@ impl Placement {
         leaving: &[Node],
     ) -> Result<Placement> {
         let mut primaries = by_removal_rank(deployment, leaving);
-        if primaries.len() <= shards || deployment.standby().is_some() {
+        let shrinks = primaries.len() > shards;
+        if deployment.standby().is_some() || (!shrinks && deployment.homes().is_empty()) {
             return Ok(Placement::default());
+        }
+        let usages = Usages::read(connector, deployment)?;
+        let sharded = sharded_usage(deployment, &usages);
+        if !shrinks {
+            let sharded_bytes = Some(sharded.bytes);
+            return Ok(Placement {
+                sharded_bytes,
+                ..Placement::default()
+            });
         }
         primaries.truncate(shards);
         let mut receivers = Vec::from_iter(primaries.into_iter().map(|primary| Receiver {
@@ -54,9 +64,7 @@ impl Placement {
             whole: Usage::default(),
             received_bytes: 0,
         }));
-        let usages = Usages::read(connector, deployment)?;
         let moves = place_whole_databases(deployment, &usages, &mut receivers)?;
-        let sharded = sharded_usage(deployment, &usages);
         let mut evicts = false;
         for Receiver { primary, whole, .. } in &receivers {
             let fixed = whole.unevictable_bytes + sharded.unevictable_bytes / shards as u64;
@@ -71,10 +79,7 @@ impl Placement {
         Ok(Placement {
             moves,
             sharded_bytes: Some(sharded.bytes),
-            evicts: evicts
-                && usages
-                    .iter()
-                    .any(|(db, it)| it.bytes > 0 && deployment.homes().get(db).is_none()),
+            evicts: evicts && sharded.bytes > 0,
         })
     }
 }

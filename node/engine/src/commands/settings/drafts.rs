@@ -12,6 +12,7 @@ use super::rights;
 use crate::commands::acl::{change_error, remove_roles, remove_users};
 use crate::commands::scripting::function::parse_load;
 use crate::commands::{NodeCall, config, table};
+use crate::node::database_settings;
 use crate::scripting::functions::Functions;
 
 type Draft = Result<SettingsUpdate, CommandError>;
@@ -34,7 +35,7 @@ fn tombstones(kind: SettingKind, args: Args<'_>) -> SettingsUpdate {
     )
 }
 
-pub(super) fn set_parameters(call: &mut NodeCall<'_>, args: Args<'_>, _: &Settings) -> Draft {
+pub(super) fn set_parameters(call: &mut NodeCall<'_>, args: Args<'_>, stored: &Settings) -> Draft {
     let chosen = config::parse_assignments(call, args)?;
     for (param, name, _) in &chosen {
         if let Some(reason) = param.reason_not_cluster_wide() {
@@ -49,12 +50,22 @@ pub(super) fn set_parameters(call: &mut NodeCall<'_>, args: Args<'_>, _: &Settin
     }
     let after = config::with_assignments(&call.services.latest_params(), &chosen)?;
     call.reply.ok();
-    Ok(unconditional(chosen.iter().map(|(param, ..)| {
+    let mut update = unconditional(chosen.iter().map(|(param, ..)| {
         (
             SettingKind::Parameter.key(param.name.as_bytes()),
             Some(SettingValue::Defined(param.source(&after))),
         )
-    })))
+    }));
+    // These values may derive from the stored ones, which another client can change before this update is committed.
+    for name in database_settings::PARAMETERS {
+        let key = SettingKind::Parameter.key(name.as_bytes());
+        if update.entries.contains_key(&key) {
+            update
+                .expected
+                .insert(key.clone(), stored.get(&key).cloned());
+        }
+    }
+    Ok(update)
 }
 
 /// Returns this node's users and roles, without its local changes to the cluster-wide ones.

@@ -101,19 +101,20 @@ pub(in crate::execution) fn check_forwarded(request: &mut Request<'_>) -> Result
     if effects.contains(Effects::SCANS) {
         request.session.cursors = Cursors::tagged(fingerprint(core));
     }
-    // After a BUSY, the requests behind a SELECT would succeed on other shards, and in the wrong database.
-    if core.cluster.is_cluster()
-        && command.databases == DatabaseSpec::Selects
-        && core.has_suspended_script()
-    {
-        return Err(Cause::TryAgain
-            .error("A script is busy on the shard")
-            .into());
-    }
     if core.cluster.is_cluster() {
+        check_select(request)?;
         prepare_flush(request, mode, effects);
         check_publisher(request)?;
         check_slots(request, placement, mode, effects)?;
+    }
+    Ok(())
+}
+
+/// After a BUSY, the requests behind a SELECT would succeed on other shards, and in the wrong database.
+fn check_select(request: &Request<'_>) -> Result<(), CommandError> {
+    let selects = request.command.databases == DatabaseSpec::Selects;
+    if selects && request.engine.core.has_suspended_script() {
+        return Err(Cause::TryAgain.error("A script is busy on the shard"));
     }
     Ok(())
 }

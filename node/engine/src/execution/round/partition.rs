@@ -18,11 +18,12 @@ use super::output::{Event, Output};
 use super::reply_budget::{ReplyBudget, SharedBudget};
 use super::route::{Job, JobKind, Position, Router, Timing};
 use crate::clients::reply_limit::{ReplyLimit, client_memory_limit};
+use crate::clients::restore::RestoreLock;
 use crate::clients::session::SplicedValues;
 use crate::commands::{Memory, Run, Services, table};
 use crate::execution::keyspace::KeyRequest;
 use crate::execution::prefetch::Prefetcher;
-use crate::execution::victim_pool::{Scope, evictable_keys};
+use crate::execution::victim_pool::{Eligible, Scope, evictable_keys};
 use crate::execution::{Core, Keyspace};
 use crate::node::lazyfree::Lazyfree;
 use crate::registries::KeyFilter;
@@ -325,15 +326,18 @@ impl Partition {
         self.keyspace.changes.writes = context
             .is_journalled
             .then(|| mem::take(&mut self.evictions).into_part());
+        let eligible = Eligible {
+            scope: Scope::Database(0, policy),
+            params,
+            // No round runs during a restore.
+            restore: &RestoreLock::default(),
+        };
         let mut freed = 0;
         for _ in 0..=bytes / KEY_BYTES_MIN {
             if freed >= bytes || lazyfree.counts().0 > 0 {
                 break;
             }
-            let Some((_, key)) = self
-                .keyspace
-                .next_victim(Scope::Database(0, policy), params)
-            else {
+            let Some((_, key)) = self.keyspace.next_victim(eligible) else {
                 break;
             };
             // Only the command thread can wake a blocked client.

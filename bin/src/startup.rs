@@ -33,9 +33,7 @@ pub(crate) fn prepare(
 
 /// Applies the stored settings of databases, and the limit on open files. Returns a warning, if any.
 pub(crate) fn complete_params(params: &mut Params) -> Result<Option<String>, String> {
-    if !params.runs_raft() {
-        database_settings::load(params)?;
-    }
+    database_settings::load(params)?;
     open_files::fit_maxclients(params)
 }
 

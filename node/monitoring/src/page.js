@@ -165,13 +165,13 @@ const renderDatabases = ({ node: { mode }, shards, deployment: { nodes } }) => {
     const owner = nodes.find((it) => it.is_primary && shards[it.shard]?.ranges.some(([first, last]) => first <= home && home <= last));
     const kind = home === null ? 'sharded' : `whole, on ${owner ? withHost(owner.address) : 'no shard'}`;
     const held = own.filter((it) => it.node.is_primary && (home === null || it.node === owner));
-    const limit = sum(held, (it) => it.limit);
+    const limit = sum(held, (it) => it.limit), misses = sum(own, (it) => it.misses);
     const note = [
       pluralize(sum(held, (it) => it.keys), 'key'),
       `${formatBytes(sum(held, (it) => it.bytes))}${limit > 0 ? ` of ${formatBytes(limit)}` : ''}`,
       `${formatCount(sum(own, (it) => it.evicted))} evicted`,
-      `${formatCount(sum(own, (it) => it.hits))} hits`,
-      `${formatCount(sum(own, (it) => it.misses))} misses`,
+      pluralize(sum(own, (it) => it.hits), 'hit'),
+      `${formatCount(misses)} ${misses === 1 ? 'miss' : 'misses'}`,
       `${formatCount(sum(own, (it) => it.requests_per_s))} requests/s`,
     ].join(' · ');
     return create('li', '', create('span', '', create('b', '', `Database ${number}`), mode === 'cluster' ? ` ${kind}` : ''), create('span', 'meta', note));

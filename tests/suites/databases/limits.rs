@@ -117,6 +117,31 @@ fn a_database_at_its_limit_evicts_its_own_keys_or_refuses_to_grow() {
 }
 
 #[test]
+fn a_limit_counts_the_values_in_the_tier() {
+    let node = TestNode::start_with(&[
+        "--maxmemory",
+        "16mb",
+        "--tier-dir",
+        "tier",
+        "--tier-size",
+        "64mb",
+        "--tier-spill-all",
+        "yes",
+    ]);
+    let setting = "database set 1 --maxmemory 1mb --maxmemory-policy allkeys-lru";
+    run(node.address().port(), setting).success();
+    let mut cache = open(&node, 1);
+    let fields = String::from_iter((0..600).map(|field| format!(" f{field} {field}")));
+    for key in 0..400 {
+        cache.check(&format!("HSET key{key}{fields}"), "600");
+    }
+    let kept: u64 = cache.call("DBSIZE").parse().unwrap();
+    let each: u64 = cache.call("MEMORY USAGE key399").parse().unwrap();
+    assert!(kept * each > MIB / 2, "{kept} keys of {each} bytes");
+    assert_near(usage(&mut cache, 1, "used_memory"), MIB);
+}
+
+#[test]
 fn the_size_of_a_few_huge_keys_is_within_a_tenth_of_their_memory() {
     let node = TestNode::start_with(&["--database-maxmemory", "1 1gb"]);
     let value = "string.rep('x', 20 + i * 7919 % 4000) .. i";
@@ -169,6 +194,9 @@ fn a_standalone_server_keeps_the_settings_after_a_kill_and_in_a_backup() {
         "database set 3 --maxmemory-policy default --maxmemory 0",
     )
     .success();
+    client.check("CONFIG GET database-maxmemory", "[database-maxmemory, ]");
+    node.restart(&["--database-maxmemory", "3 1mb"]);
+    let mut client = open(&node, 3);
     client.check("CONFIG GET database-maxmemory", "[database-maxmemory, ]");
     run(
         port,

@@ -311,3 +311,44 @@ fn the_console_shows_each_region_and_whether_its_loss_is_survived() {
     nodes.kill(0);
     wait_for_text(&mut browser, "#regions tr", "stops writes");
 }
+
+/// Starts a node whose database 2 has a limit, a key, one hit and two misses.
+fn node_with_database() -> HttpNode {
+    let node = HttpNode::start(&["--database-maxmemory", "2", "1mb"]);
+    let mut client = node.node.client();
+    for line in ["SELECT 2", "SET key v", "GET key", "GET a", "GET b"] {
+        client.line(line).expect("a reply");
+    }
+    node
+}
+
+#[test]
+fn the_metrics_have_the_limit_and_the_lookups_of_each_database() {
+    let metrics = node_with_database().get("/metrics").body;
+    for series in [
+        "memory_max_bytes{db=\"db2\"} 1048576",
+        "keyspace_hits_total{db=\"db2\"} 1",
+        "keyspace_misses_total{db=\"db2\"} 2",
+        "evicted_keys_total{db=\"db2\"} 0",
+        "memory_used_bytes{db=\"db2\"}",
+    ] {
+        assert!(
+            metrics.contains(&format!("almandine_db_{series}")),
+            "{series}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn the_console_shows_the_limit_and_the_lookups_of_each_database() {
+    let (node, mut browser) = (node_with_database(), Browser::start());
+    browser.visit(&format!("http://{}/", node.http));
+    wait_for_text(&mut browser, "#databases", "Database 2");
+    wait_for_text(
+        &mut browser,
+        "#databases",
+        "MiB · 0 evicted · 1 hit · 2 misses",
+    );
+    assert_fits(&mut browser);
+}

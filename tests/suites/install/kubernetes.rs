@@ -140,7 +140,13 @@ fn invalid_values_are_rejected() {
 #[ignore = "needs Helm"]
 fn config_values_become_flags() {
     let chart = Chart::find();
-    let config = json!({"appendonly": false, "maxmemory": 2_000_000_000, "save": [60, 1], "dbfilename": "$(A)"});
+    let config = json!({
+        "appendonly": false,
+        "maxmemory": 2_000_000_000,
+        "save": [60, 1],
+        "dbfilename": "$(A)",
+        "database-maxmemory-policy": [1, "noeviction"],
+    });
     let yaml = chart
         .helm(&["template", "--set-json", &format!("config={config}")])
         .success();
@@ -153,6 +159,7 @@ fn config_values_become_flags() {
         "--appendonly no",
         "--maxmemory 2000000000",
         "--save 60 1",
+        "--database-maxmemory-policy 1 noeviction",
         "--dbfilename $$(A)",
     ] {
         assert!(flags.contains(flag), "{flag}: {flags}");

@@ -41,9 +41,22 @@ pub(crate) struct Usages(BTreeMap<usize, Usage>);
 
 impl Usages {
     pub(crate) fn read(connector: &Connector, deployment: &Deployment) -> Result<Usages> {
+        Usages::read_within(connector, deployment, SCAN_TIME)
+    }
+
+    /// Like [`Usages::read`], but does not wait for the sizes to be measured.
+    pub(crate) fn read_counters(connector: &Connector, deployment: &Deployment) -> Result<Usages> {
+        Usages::read_within(connector, deployment, Duration::ZERO)
+    }
+
+    fn read_within(
+        connector: &Connector,
+        deployment: &Deployment,
+        time: Duration,
+    ) -> Result<Usages> {
         let primaries = deployment.primaries().filter(|it| it.info.is_ok());
         let mut all = Usages::default();
-        for usages in in_parallel(primaries, |node| read_node(connector, node)) {
+        for usages in in_parallel(primaries, |node| read_node(connector, node, time)) {
             for (db, usage) in usages? {
                 all.0.entry(db).or_default().add(&usage);
             }
@@ -60,11 +73,11 @@ impl Usages {
     }
 }
 
-fn read_node(connector: &Connector, node: &Node) -> Result<BTreeMap<usize, Usage>> {
+fn read_node(connector: &Connector, node: &Node, time: Duration) -> Result<BTreeMap<usize, Usage>> {
     let (mut connection, began) = (connector.connect(&node.address)?, Instant::now());
     let info = loop {
         let info = connection.fields(&["INFO", "databases"])?;
-        if info.get("database_scan_in_progress") != Some("1") || began.elapsed() > SCAN_TIME {
+        if info.get("database_scan_in_progress") != Some("1") || began.elapsed() >= time {
             break info;
         }
         thread::sleep(POLL_INTERVAL);
@@ -73,12 +86,14 @@ fn read_node(connector: &Connector, node: &Node) -> Result<BTreeMap<usize, Usage
     let counts = BTreeMap::from_iter(counts);
     let mut lines = BTreeMap::from_iter(info.numbered("database_"));
     if info.get("database_scan_in_progress").is_none() {
-        // A release before 0.10.0 has only the size of its whole dataset.
+        // A release before 0.10.0 has figures only for its whole dataset.
         let key_bytes = node.dataset_bytes().unwrap_or(0) / node.keys().unwrap_or(0).max(1);
         let policy = node.get("maxmemory_policy").unwrap_or_default();
+        let evicted = node.number("evicted_keys").unwrap_or(0);
         for (db, counts) in &counts {
             let bytes = key_bytes * counts.number("keys").unwrap_or(0);
-            let line = format!("used_memory={bytes},maxmemory_policy={policy}");
+            let line =
+                format!("used_memory={bytes},maxmemory_policy={policy},evicted_keys={evicted}");
             lines.insert(*db, Fields::parse_list(&line));
         }
     }

@@ -2,13 +2,14 @@
 
 use std::thread;
 
+use almandine_cluster::slot::{SLOTS, SlotSet};
 use almandine_cluster::topology::Homes;
 use anyhow::{Result, bail, ensure};
 
-use super::inventory::{Database, Inventory};
+use super::inventory::Inventory;
 use super::{Contents, Flags};
 use crate::client::Connector;
-use crate::deployment::{Deployment, Node, POLL_INTERVAL, Usages, optional};
+use crate::deployment::{Deployment, Node, POLL_INTERVAL, Usage, Usages, optional};
 use crate::members::database::read_settings;
 use crate::output;
 
@@ -49,6 +50,7 @@ pub(super) fn not_empty(flags: &Flags, db: Option<u32>, contents: &str) -> Strin
 /// other databases. `homes` has the whole databases after the restore, and `db` is the only one that it writes.
 pub(super) fn check_capacity(
     flags: &Flags,
+    connector: &Connector,
     target: &Deployment,
     inventory: &Inventory,
     homes: &Homes,
@@ -57,21 +59,23 @@ pub(super) fn check_capacity(
     let restored = inventory.databases.keys();
     let replaceable: u64 = restored.map(|&db| target.keys_in(db)).sum();
     let has_bystanders = target.keys() > replaceable && (db.is_some() || !flags.flush);
+    let has_limit = target.primaries().any(|it| it.capacity().is_some());
+    let usages = (has_bystanders && has_limit).then(|| Usages::read(connector, target));
+    let usages = usages.transpose()?.unwrap_or_default();
     let mut warnings = Vec::new();
     for primary in target.primaries() {
         let needed = inventory.bytes_in(&primary.slots, homes);
         let Some(limit) = primary.capacity().filter(|_| needed > 0) else {
             continue;
         };
-        let evicts = primary.get("maxmemory_policy") != Some("noeviction");
+        let others = share_of_others(&usages, inventory, homes, primary);
+        let evicts = others.unevictable_bytes < others.bytes;
         let in_use = ["used_memory", "tier_used_bytes"].map(|name| primary.number(name));
         let present = in_use.iter().flatten().filter(|_| has_bystanders).sum();
-        // The size of the keys that are deleted or overwritten is unknown, so with any of them all might make room.
-        let kept = if evicts || replaceable > 0 {
-            0
-        } else {
-            present
-        };
+        let startup = primary
+            .number("used_memory_startup")
+            .filter(|_| has_bystanders);
+        let kept = others.unevictable_bytes + startup.unwrap_or(0);
         let sizes = |present| {
             let others = (present > 0).then(|| format!(" and uses {}", output::bytes(present)));
             format!(
@@ -100,11 +104,33 @@ pub(super) fn check_capacity(
     Ok(warnings)
 }
 
+/// Returns the part of `bytes` in database `db` that falls to the slots of `primary`.
+fn share(bytes: u64, db: usize, homes: &Homes, primary: &Node) -> u64 {
+    match homes.get(db) {
+        Some(home) => bytes * u64::from(primary.slots.contains(home)),
+        None => (u128::from(bytes) * primary.slots.len() as u128 / SLOTS as u128) as u64,
+    }
+}
+
+/// Estimates what `primary` holds of the databases that the restore leaves alone.
+fn share_of_others(usages: &Usages, inventory: &Inventory, homes: &Homes, primary: &Node) -> Usage {
+    let mut others = Usage::default();
+    for (db, usage) in usages
+        .iter()
+        .filter(|it| !inventory.databases.contains_key(&it.0))
+    {
+        others.bytes += share(usage.bytes, db, homes, primary);
+        others.unevictable_bytes += share(usage.unevictable_bytes, db, homes, primary);
+    }
+    others
+}
+
 /// Fails if a database would exceed its limit in the target, and so refuse or evict some of the restored keys.
 pub(super) fn check_database_limits(
     connector: &Connector,
     target: &Deployment,
     inventory: &Inventory,
+    homes: &Homes,
 ) -> Result<()> {
     let settings = target
         .informant()
@@ -113,30 +139,39 @@ pub(super) fn check_database_limits(
         .transpose()?
         .flatten()
         .map(|it| it.database_maxmemory);
-    for (db, limit) in limits.unwrap_or_default() {
-        let needed = inventory.databases.get(&db).map_or(0, Database::bytes);
-        ensure!(
-            limit == 0 || needed <= limit,
-            "database {db} would receive {}, but its limit is {}; raise that with `almandine database set {db} --maxmemory SIZE`",
-            output::bytes(needed),
-            output::bytes(limit)
-        );
+    for (db, limit) in limits.into_iter().flatten().filter(|it| it.1 > 0) {
+        let Some(database) = inventory.databases.get(&db) else {
+            continue;
+        };
+        for primary in target.primaries() {
+            let needed = match homes.get(db) {
+                Some(_) => share(database.memory_in(&SlotSet::full()), db, homes, primary),
+                None => database.memory_in(&primary.slots),
+            };
+            let limit = share(limit, db, homes, primary);
+            ensure!(
+                needed <= limit,
+                "database {db} would take about {} on {primary}, where its limit is {}; raise that for the restore with `almandine database set {db} --maxmemory SIZE`",
+                output::bytes(needed),
+                output::bytes(limit)
+            );
+        }
     }
     Ok(())
 }
 
-/// Returns how many keys the primaries have evicted from `db`.
-pub(super) fn evictions_in(
+/// Returns how many keys the primaries have evicted from the databases that the restore writes.
+pub(super) fn restored_evictions(
     connector: &Connector,
     target: &Deployment,
-    db: Option<u32>,
-) -> Result<Option<u64>> {
-    let read = |db| {
-        Ok(Usages::read(connector, target)?
-            .get(db as usize)
-            .evicted_keys)
-    };
-    db.map(read).transpose()
+    contents: &Contents,
+) -> Result<u64> {
+    let usages = Usages::read_counters(connector, target)?;
+    // A recording can write to a database that its backup does not have.
+    let writes_all = contents.history.is_some() && contents.source.target_db().is_none();
+    let is_restored = |db| writes_all || contents.inventory.databases.contains_key(&db);
+    let restored = usages.iter().filter(|it| is_restored(it.0));
+    Ok(restored.map(|it| it.1.evicted_keys).sum())
 }
 
 /// Names the databases that the restore would make whole on `primary`, if any.
@@ -151,10 +186,10 @@ fn advise_sharding(target: &Deployment, homes: &Homes, primary: &Node) -> String
     format!(", or pass --sharded {numbers} to distribute the keys over all shards")
 }
 
-/// Fails if the target has dropped keys that it acknowledged. `evictions` is the earlier result of [`evictions_in`].
+/// Fails if the target has dropped keys that it acknowledged. `evictions` is the earlier result of [`restored_evictions`].
 pub(super) fn check_result(
     connector: &Connector,
-    (before, evictions): (&Deployment, Option<u64>),
+    (before, evictions): (&Deployment, u64),
     contents: &Contents,
 ) -> Result<()> {
     let (inventory, db) = (&contents.inventory, contents.source.target_db());
@@ -168,18 +203,16 @@ pub(super) fn check_result(
     for _ in 0..COUNT_ATTEMPTS {
         let after = before.refresh(connector)?;
         found = keys_in(&after, db);
-        ensure!(
-            contents.history.is_some() || evictions_in(connector, &after, db)? <= evictions,
-            "the database has evicted keys; raise its limit, or maxmemory"
-        );
-        let nodes = after.nodes.iter().filter(|_| db.is_none());
-        for node in nodes.filter(may_evict_them) {
+        let has_lost_keys = restored_evictions(connector, &after, contents)? > evictions;
+        // Only the primaries were asked about single databases.
+        let is_suspect = |node: &&Node| has_lost_keys || (node.primary.is_some() && db.is_none());
+        for node in after.nodes.iter().filter(is_suspect).filter(may_evict_them) {
             let earlier = before
                 .by_id(&node.id)
                 .and_then(|node| node.number("evicted_keys"));
             ensure!(
                 node.number("evicted_keys") <= earlier.or(Some(0)),
-                "{} has evicted keys; raise its maxmemory",
+                "{} has evicted keys; raise its maxmemory, or the limit of the database",
                 node.address
             );
         }

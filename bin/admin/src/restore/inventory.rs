@@ -17,6 +17,9 @@ use super::source::Source;
 use crate::loader::Limits;
 use crate::output;
 
+/// The memory of a key beyond its name and its serialized value.
+const KEY_OVERHEAD_BYTES: usize = 28;
+
 /// The contents of valid files.
 #[derive(Debug, Default)]
 pub(super) struct Inventory {
@@ -42,6 +45,8 @@ pub(super) struct Inventory {
 pub(super) struct Database {
     /// Their serialized size, by the slots of their names. They need at least about as much memory.
     slot_bytes: BTreeMap<Slot, u64>,
+    /// What they count toward the limit of a database, likewise.
+    slot_memory: BTreeMap<Slot, u64>,
     /// The first time series with a rule that leads to another slot.
     cross_slot_source: Option<Vec<u8>>,
 }
@@ -49,6 +54,12 @@ pub(super) struct Database {
 impl Database {
     pub(super) fn bytes(&self) -> u64 {
         self.slot_bytes.values().sum()
+    }
+
+    /// Returns the memory that the keys with these slots take.
+    pub(super) fn memory_in(&self, slots: &SlotSet) -> u64 {
+        let parts = self.slot_memory.iter().filter(|it| slots.contains(*it.0));
+        parts.map(|it| it.1).sum()
     }
 }
 
@@ -171,6 +182,9 @@ impl Inventory {
         };
         self.permanent += u64::from(entry.expire_at.is_none() && !has_element_ttls);
         *database.slot_bytes.entry(slot).or_default() += (entry.key.len() + payload.len()) as u64;
+        let value_memory = entry.value.as_value_ref().memory(0).max(payload.len());
+        let memory = KEY_OVERHEAD_BYTES + entry.key.len() + value_memory;
+        *database.slot_memory.entry(slot).or_default() += memory as u64;
     }
 }
 

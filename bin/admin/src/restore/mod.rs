@@ -21,7 +21,7 @@ use almandine_storage::formats::rdb::Item;
 use anyhow::{Context, Result, bail, ensure};
 
 use self::checks::{
-    check_capacity, check_database_limits, check_result, evictions_in, keys_in, not_empty,
+    check_capacity, check_database_limits, check_result, keys_in, not_empty, restored_evictions,
 };
 use self::code::Existing;
 pub use self::command::{CommandLookup, RecordedCommand};
@@ -164,7 +164,7 @@ pub(crate) fn run(flags: &Flags, lookup: CommandLookup) -> Result<()> {
         (_, Some(_)) => "repeat it with --replace",
         _ => "repeat it with --replace or --flush",
     };
-    let evictions = evictions_in(&connector, &before, contents.source.target_db())?;
+    let evictions = restored_evictions(&connector, &before, &contents)?;
     interrupt::explain(format!("The target is partly restored; {remedy}."));
     write(flags, &connector, &contents, &mut loader)
         .and_then(|()| check_result(&connector, (&before, evictions), &contents))
@@ -267,8 +267,15 @@ fn prepare(
             not_empty(flags, db, "function libraries")
         );
     }
-    check_database_limits(connector, loader.deployment(), &inventory)?;
-    let warnings = check_capacity(flags, loader.deployment(), &inventory, &homes, db)?;
+    check_database_limits(connector, loader.deployment(), &inventory, &homes)?;
+    let warnings = check_capacity(
+        flags,
+        connector,
+        loader.deployment(),
+        &inventory,
+        &homes,
+        db,
+    )?;
     inventory.warnings.extend(warnings);
     Ok((
         Contents {

@@ -1,13 +1,14 @@
 //! Keeps the policies and limits of a standalone node's databases across restarts. A member has them in the Raft log.
 //!
-//! The file `DBFILENAME.databases` exists while CONFIG SET has given a database a setting. It has one line for each of the
-//! two parameters: the name, a space and the value. Like a cluster-wide setting, it overrides the configuration.
+//! The file `DBFILENAME.databases` exists once CONFIG SET has changed such a setting. It has one line for each of the
+//! two parameters: the name, a space and the value. Like a cluster-wide setting, it overrides the configuration, also if
+//! the node later joins a group.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use almandine_catalog::params::{DATABASE_LIMITS, DATABASE_POLICIES, Param, Params};
-use almandine_storage::formats::disk::{replace_file, sync_parent};
+use almandine_storage::formats::disk::replace_file;
 
 pub(crate) const PARAMETERS: [&str; 2] = [DATABASE_POLICIES, DATABASE_LIMITS];
 
@@ -22,18 +23,11 @@ fn find(name: &str) -> Option<&'static Param> {
 }
 
 pub(crate) fn store(params: &Params) -> io::Result<()> {
-    let path = path(params);
-    if params.database_maxmemory_policy.is_empty() && params.database_maxmemory.is_empty() {
-        return match fs::remove_file(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            result => result.and_then(|()| sync_parent(&path)),
-        };
-    }
     let mut text = Vec::new();
     for param in PARAMETERS.into_iter().filter_map(find) {
         text.extend([param.name.as_bytes(), b" ", &param.get(params), b"\n"].concat());
     }
-    replace_file(&path, &[&text], 0o666)
+    replace_file(&path(params), &[&text], 0o666)
 }
 
 /// Applies the stored settings to `params`.

@@ -12,6 +12,8 @@ const SHORT_SLICE: Duration = Duration::from_micros(250);
 const BUCKETS: usize = 16;
 /// After a scan of several slices, the next waits this many times as long as those took.
 const REST_FACTOR: u32 = 200;
+/// A tool that polls for the end of such a scan must not start the next.
+const REST_MIN: Duration = Duration::from_secs(1);
 /// How often a scan corrects the databases that have a limit, if no report starts one.
 const CORRECTION_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -63,6 +65,8 @@ impl DatabaseActivity {
 pub struct SizeScan {
     /// The database that is being measured.
     db: Option<usize>,
+    /// Whether a database with a limit has yet to be measured.
+    is_urgent: bool,
     took: Duration,
     rests_until: Instant,
     clock: fn() -> Instant,
@@ -72,6 +76,7 @@ impl SizeScan {
     pub(super) fn new(clock: fn() -> Instant) -> SizeScan {
         SizeScan {
             db: None,
+            is_urgent: false,
             took: Duration::ZERO,
             rests_until: clock(),
             clock,
@@ -79,7 +84,7 @@ impl SizeScan {
     }
 
     pub fn is_running(&self) -> bool {
-        self.db.is_some()
+        self.db.is_some() || self.is_urgent
     }
 
     /// Starts a scan for a report, unless the last one is recent. It ends at once if there are few keys.
@@ -93,15 +98,25 @@ impl SizeScan {
         let is_awaited = |db: &Db| db.limit().is_some() && !db.is_measured();
         let is_due = || (self.clock)() >= self.rests_until + CORRECTION_INTERVAL;
         if has_limits && dbs.iter().any(is_awaited) {
-            self.step(dbs, LONG_SLICE);
-        } else if self.is_running() || (has_limits && is_due()) {
-            self.step(dbs, SHORT_SLICE);
+            // Their limits do not apply yet, so they do not wait for their turn.
+            let deadline = (self.clock)() + LONG_SLICE;
+            for db in dbs.iter_mut() {
+                while is_awaited(db) && (self.clock)() < deadline {
+                    db.measure(BUCKETS);
+                }
+            }
+            self.is_urgent = dbs.iter().any(is_awaited);
+        } else {
+            self.is_urgent = false;
+            if self.db.is_some() || (has_limits && is_due()) {
+                self.step(dbs, SHORT_SLICE);
+            }
         }
     }
 
     fn step(&mut self, dbs: &mut Databases, slice: Duration) {
         let started = (self.clock)();
-        let is_first = !self.is_running();
+        let is_first = self.db.is_none();
         let mut db = self.db.unwrap_or(0);
         while db < dbs.count() {
             if dbs[db].is_empty() && dbs[db].limit().is_none() {
@@ -116,13 +131,13 @@ impl SizeScan {
         let now = (self.clock)();
         self.took += now - started;
         self.db = (db < dbs.count()).then_some(db);
-        if !self.is_running() {
+        if self.db.is_none() {
             let took = std::mem::take(&mut self.took);
             let is_brief = is_first && took < LONG_SLICE;
             self.rests_until = if is_brief {
                 now
             } else {
-                now + took * REST_FACTOR
+                now + (took * REST_FACTOR).max(REST_MIN)
             };
         }
     }

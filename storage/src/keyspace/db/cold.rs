@@ -168,6 +168,7 @@ impl Db {
 
     /// Brings a value back into memory. Returns `None` unless the key is cold and has not expired.
     pub fn thaw(&mut self, key: &[u8], reads: &Reads) -> Result<Option<Thawed>, Unreadable> {
+        self.open_key(key);
         let Some(entry) = self
             .tables
             .get_mut(key)
@@ -210,6 +211,7 @@ impl Db {
 
     /// Returns an entry that is still that idle, and that no snapshot has begun to save.
     pub(crate) fn spillable_entry(&mut self, key: &[u8], idleness: u64) -> Option<&mut Entry> {
+        self.open_key(key);
         let entry = self.tables.get_mut(key)?;
         let is_in_use = self.snapshot.is_saving(key);
         (!is_in_use && self.mode.access.idleness(entry.access()) >= idleness).then_some(entry)

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 
 use super::Db;
 use crate::keyspace::entry::Entry;
-use crate::keyspace::tables::{GROUPS, KeyHasher, Tables};
+use crate::keyspace::tables::{GROUPS, KeyHasher, Tables, has_scanned};
 use crate::{Kind, ValueRef};
 
 /// A key's share of its hash table.
@@ -107,6 +107,10 @@ impl Gauge {
         if let Some(group) = self.groups.get_mut(KeyHasher::group(hash)) {
             group.add(bytes, keys);
             self.total.add(bytes, keys);
+        }
+        // The scan's result replaces the group's tally, so it must include the changes behind its cursor.
+        if KeyHasher::group(hash) == self.scan.group && has_scanned(self.scan.cursor, hash) {
+            self.scan.found.add(bytes, keys);
         }
     }
 
@@ -222,6 +226,14 @@ impl Db {
         }
     }
 
+    /// Like [`Db::open`], without a hash at hand.
+    #[inline]
+    pub(super) fn open_key(&mut self, key: &[u8]) {
+        if self.gauge.follows_writes() {
+            self.open(self.tables.hash(key), key);
+        }
+    }
+
     /// Stops counting a key that has left the tables.
     pub(super) fn uncount(&mut self, entry: &Entry) {
         let hash = self.tables.hash(entry.key());
@@ -252,27 +264,30 @@ impl Db {
     pub fn measure(&mut self, buckets: usize) -> bool {
         self.settle();
         let (tables, gauge) = (&self.tables, &mut self.gauge);
-        for _ in 0..buckets {
+        let must_be_exact = gauge.follows_writes();
+        for scanned in 0.. {
             let Some(group) = tables.group_at(gauge.scan.cursor) else {
-                gauge.scan.cursor = 0;
                 break;
             };
             gauge.finish_groups(group);
-            let found = &mut gauge.scan.found;
-            gauge.scan.cursor = tables.scan(gauge.scan.cursor, &mut |entry| {
-                if !tables.hides_key(entry.key()) {
+            if scanned == buckets {
+                return false;
+            }
+            let Scan { cursor, found, .. } = &mut gauge.scan;
+            *cursor = tables.scan(*cursor, &mut |entry| {
+                // A table that has shrunk repeats some keys.
+                let is_repeated = must_be_exact && has_scanned(*cursor, tables.hash(entry.key()));
+                if !is_repeated && !tables.hides_key(entry.key()) {
                     found.add(size_of_key(entry) as isize, 1);
                 }
             });
-            if gauge.scan.cursor == 0 {
+            if *cursor == 0 {
                 break;
             }
         }
-        let is_finished = gauge.scan.cursor == 0;
-        if is_finished {
-            gauge.finish_groups(GROUPS);
-        }
-        is_finished
+        gauge.scan.cursor = 0;
+        gauge.finish_groups(GROUPS);
+        true
     }
 
     /// Estimates the bytes of the keys outside hidden slots, including their values in the tier.
@@ -299,7 +314,7 @@ fn typical_size(tables: &Tables<Entry>) -> usize {
 mod tests {
     use super::*;
     use crate::keyspace::tables::tests::LAYOUTS;
-    use crate::{Access, Databases, Hash, Rng, Thresholds, Ttl, Value};
+    use crate::{Access, Databases, Hash, Layout, Rng, Thresholds, Ttl, Value};
 
     fn write_at_random(db: &mut Db, rng: &mut Rng) {
         let key = format!("key {}", rng.below(300)).into_bytes();
@@ -337,6 +352,28 @@ mod tests {
                 let sizes = dbs[0].tables.records().map(size_of_key);
                 assert_eq!([followed, dbs[0].bytes()], [sizes.sum::<usize>(); 2]);
             }
+        }
+    }
+
+    #[test]
+    fn a_scan_includes_the_writes_behind_its_cursor() {
+        for layout in LAYOUTS.into_iter().chain([Layout::BySlot(|_| 7)]) {
+            let (mut dbs, mut rng) = (Databases::new(1, layout, 1), Rng::new(2));
+            let db = &mut dbs[0];
+            (0..3000).for_each(|key| db.set_int(format!("old {key}").as_bytes(), 1));
+            db.set_limit(Some(0));
+            let mut deleted = 0;
+            while !db.measure(1) {
+                write_at_random(db, &mut rng);
+                for _ in 0..8 {
+                    db.delete(format!("old {deleted}").as_bytes());
+                    deleted += 1;
+                }
+            }
+            assert_eq!(
+                db.excess(),
+                db.tables.records().map(size_of_key).sum::<usize>()
+            );
         }
     }
 

@@ -460,9 +460,7 @@ impl Db {
         if self.snapshot.is_running() {
             self.save_before_write_hashed(self.tables.hash(key), key);
         }
-        if self.gauge.follows_writes() {
-            self.open(self.tables.hash(key), key);
-        }
+        self.open_key(key);
     }
 
     #[cold]

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use self::group::{Count, Group, Totals};
 use self::layout::TableId;
 pub use self::layout::{GROUPS, KeyHasher, Layout, SLOTS, SlotOf};
+pub(crate) use self::scan::has_scanned;
 use crate::primitives::table::Record;
 use crate::{Table, TableStats};
 

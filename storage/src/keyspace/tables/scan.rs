@@ -13,6 +13,16 @@ use crate::{Rng, Table};
 
 const RANK_BITS: u32 = SLOTS.ilog2();
 
+/// Whether a [`Tables::scan`] that has returned `cursor` is past the place of the key with this hash.
+pub(crate) fn has_scanned(cursor: u64, hash: u64) -> bool {
+    // Within a table, a scan takes the hashes in the order of their reversed bits.
+    let position = (
+        cursor as usize % SLOTS,
+        (cursor >> RANK_BITS).reverse_bits(),
+    );
+    (TableId::of_hash(hash).rank(), hash.reverse_bits()) < position
+}
+
 impl<R: Record> Tables<R> {
     /// Returns the first table from `rank` on that has such records.
     fn next(&self, count: Count, rank: usize) -> Option<TableId> {

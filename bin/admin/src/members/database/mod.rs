@@ -182,7 +182,7 @@ fn move_database(flags: &MoveFlags) -> Result<()> {
         .get(db)
         .bytes;
     ensure!(
-        bytes <= target.room_for_move(),
+        bytes < target.room_for_move(),
         "database {db} has about {}, which does not fit the {} of {target}; {} are free there, and a move evicts nothing",
         output::bytes(bytes),
         target.capacity_name(),

@@ -126,7 +126,7 @@ fn place_whole_databases(
         let receiver = reachable.max_by_key(|it| it.room());
         let receiver = receiver.context("no remaining primary is reachable")?;
         ensure!(
-            usage.bytes <= receiver.room(),
+            usage.bytes < receiver.room(),
             "database {db} has about {}, which does not fit the {} of any remaining shard; {} has the most room, {}. Raise that limit, or free memory there",
             output::bytes(usage.bytes),
             receiver.primary.capacity_name(),

@@ -16,7 +16,7 @@ use tracing::{info, warn};
 use super::trim::Trim;
 use super::{SlotTransfers, TransferError, TransferStep};
 use crate::clients::session::Session;
-use crate::execution::eviction::{EvictionProgress, excess_with};
+use crate::execution::eviction::{EvictionProgress, cannot_evict, excess_with};
 use crate::execution::own_writes::Writer;
 use crate::execution::prefetch::likely_hash;
 use crate::execution::replay::ReplayError;
@@ -209,7 +209,7 @@ impl Engine {
             has_whole_database,
             ..
         } = self.slot_transfers.import(&mut self.core, attempt)?;
-        let evicts = self.core.params.allows_eviction() && !has_whole_database;
+        let evicts = !cannot_evict(&self.core) && !has_whole_database;
         if !Writer::Migration.may_write(&self.core)
             || are_replicas_or_aof_lagging(&self.core)
             || !self.evict_for_import(requests.buffer.len(), imported, evicts)?

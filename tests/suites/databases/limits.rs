@@ -101,7 +101,11 @@ fn a_database_at_its_limit_evicts_its_own_keys_or_refuses_to_grow() {
     let accepted = replies.iter().filter(|it| !it.is_error()).count();
     assert_near(accepted as u64 * 1000, 2 * MIB);
     queue.check_contains(&job, "'maxmemory' of database 1");
-    queue.check_contains("EVAL 'return redis.call(\"SET\", \"k\", 1)' 0", "OOM");
+    queue.check_contains(
+        "EVAL 'return redis.call(\"SET\", \"k\", 1)' 0",
+        "of database 1",
+    );
+    cache.check_contains("INFO memory", "maxmemory_policy:allkeys-lru");
     other.send_together(&["MULTI", "SELECT 1", "SET k 1", "DISCARD"]);
     let replies = [(); 4].map(|()| other.receive());
     assert!(replies[2].starts_with("-OOM"), "{replies:?}");
@@ -195,6 +199,7 @@ fn a_standalone_server_keeps_the_settings_after_a_kill_and_in_a_backup() {
     )
     .success();
     client.check("CONFIG GET database-maxmemory", "[database-maxmemory, ]");
+    node.allow_warning("A stored setting overrides the configuration");
     node.restart(&["--database-maxmemory", "3 1mb"]);
     let mut client = open(&node, 3);
     client.check("CONFIG GET database-maxmemory", "[database-maxmemory, ]");
@@ -221,7 +226,7 @@ fn the_settings_outlast_a_failover_and_a_switch_of_sites() {
     let primary = active.having("role", "master")[0];
     assert!(write(&mut direct(&active, primary, 1), "key", 150) > 0);
     standby.await_sync();
-    operate(&standby, "standby switch --yes");
+    operate(&standby, "standby switch");
     direct(&standby, 0, 1).check_contains("SET more 1", "OOM");
 }
 
@@ -263,8 +268,9 @@ fn a_limit_follows_a_whole_database_and_is_divided_for_a_sharded_one() {
 
 #[test]
 fn scale_in_places_whole_databases_by_bytes_and_refuses_what_does_not_fit() {
-    let limit = ["--maxmemory", "20mb", "--maxmemory-policy", "allkeys-lru"];
-    let cluster = Site::cluster(with_databases().args(&limit), 3, 0, 0);
+    let limit = ["--maxmemory", "28mb", "--maxmemory-policy", "allkeys-lru"];
+    let plan = with_databases().args(&["--repl-backlog-size", "1mb"]);
+    let cluster = Site::cluster(plan.args(&limit), 3, 0, 0);
     let fill = |db: usize, node: usize, keys: usize| {
         operate(
             &cluster,
@@ -272,12 +278,12 @@ fn scale_in_places_whole_databases_by_bytes_and_refuses_what_does_not_fit() {
         );
         assert_eq!(write(&mut endpoint(&cluster, db), "key", keys), 0);
     };
-    fill(1, 0, 1000);
-    fill(2, 1, 1000);
-    fill(3, 2, 1000);
+    fill(1, 0, 1500);
+    fill(2, 1, 1500);
+    fill(3, 2, 1500);
     let drain = format!("drain {} --shards 2", cluster.id(2));
     for line in [format!("{drain} --dry-run"), drain.clone()] {
-        assert_refused(cluster.port(0), &line, "database 3 has about 9");
+        assert_refused(cluster.port(0), &line, "database 3 has about 14");
     }
     assert!(cluster.layout("SHOW").contains("state:none"));
 
@@ -290,7 +296,7 @@ fn scale_in_places_whole_databases_by_bytes_and_refuses_what_does_not_fit() {
     );
     assert!(!plan.contains("Evict"), "{plan}");
     for db in [1, 3] {
-        endpoint(&cluster, db).check("DBSIZE", "1000");
+        endpoint(&cluster, db).check("DBSIZE", "1500");
     }
 }
 

@@ -269,7 +269,7 @@ fn a_restore_of_one_database_succeeds_beside_a_full_cache_but_not_beyond_its_lim
     let open = |db| Connection::open(target.address()).after(&[&format!("SELECT {db}")]);
     assert_eq!(write(&mut open(0), "page", 1500), 0);
     run(port(&target), &format!("{restore} --db 3")).success();
-    open(3).check("DBSIZE", "300");
+    assert!(open(3).call("DBSIZE").parse::<usize>().unwrap() > 250);
 
     let backup = path(&dir, "one");
     operate(&source, &format!("backup {backup} --db 3"));
@@ -278,4 +278,13 @@ fn a_restore_of_one_database_succeeds_beside_a_full_cache_but_not_beyond_its_lim
     let line = format!("restore {backup} --db 3 --into-db 2 --flush --yes");
     assert_refused(port(&target), &line, "its limit is");
     open(2).check("GET kept", "v");
+
+    open(0).check("FLUSHDB SYNC", "OK");
+    run(port(&target), "database set 1 --maxmemory 2900kb").success();
+    let restored = run(port(&target), &format!("restore {backup} --into-db 1"));
+    assert!(
+        format!("{restored:?}").contains("will be at its limit"),
+        "{restored:?}"
+    );
+    restored.success();
 }

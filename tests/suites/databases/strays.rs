@@ -8,7 +8,6 @@ use almandine_tests::resp::Value;
 use super::moves::key_in_home;
 use super::{KEYS, check_filled, direct, endpoint, fill, operate, start, with_databases};
 use crate::endpoint::connection::Connection;
-use crate::endpoint::connection::Connection;
 use crate::fixture::{
     assert_refused, copy_files, path, run, start_node, wait_for_status, wait_until_healthy,
 };

@@ -60,10 +60,19 @@ impl Node {
 
     /// Returns the bytes that a whole database can bring. No key is evicted for it.
     pub(crate) fn room_for_move(&self) -> u64 {
-        let used = self.dataset_bytes().unwrap_or(0);
-        self.migration_capacity()
-            .unwrap_or(u64::MAX)
-            .saturating_sub(used)
+        let [used, uncounted, cold] = [
+            "used_memory",
+            "mem_not_counted_for_evict",
+            "tier_used_bytes",
+        ]
+        .map(|name| self.number(name).unwrap_or(0));
+        let limit = self.capacity().map_or(u64::MAX, |limit| limit / 100 * 95);
+        let free = limit.saturating_sub(used.saturating_sub(uncounted) + cold);
+        // The keys also pass through the replication backlog, which counts until it has its full size.
+        let [backlog_max, backlog] = ["repl_backlog_size", "mem_replication_backlog"]
+            .map(|name| self.number(name).unwrap_or(0));
+        free.saturating_sub(backlog_max.saturating_sub(backlog))
+            .max(free / 2)
     }
 
     /// A copy may evict keys, if the policy allows it, but should not take more than half of `maxmemory` that way.

@@ -2,15 +2,15 @@
 
 use std::thread;
 
-use almandine_cluster::slot::{SLOTS, SlotSet};
+use almandine_cluster::slot::SLOTS;
 use almandine_cluster::topology::Homes;
 use anyhow::{Result, bail, ensure};
 
 use super::inventory::Inventory;
+use super::limits::Evictions;
 use super::{Contents, Flags};
 use crate::client::Connector;
-use crate::deployment::{Deployment, Node, POLL_INTERVAL, Usage, Usages, optional};
-use crate::members::database::read_settings;
+use crate::deployment::{Deployment, Node, POLL_INTERVAL, Usage, Usages};
 use crate::output;
 
 /// The primaries are not counted at the same instant, so one count can miss slots that are changing owner.
@@ -105,7 +105,7 @@ pub(super) fn check_capacity(
 }
 
 /// Returns the part of `bytes` in database `db` that falls to the slots of `primary`.
-fn share(bytes: u64, db: usize, homes: &Homes, primary: &Node) -> u64 {
+pub(super) fn share(bytes: u64, db: usize, homes: &Homes, primary: &Node) -> u64 {
     match homes.get(db) {
         Some(home) => bytes * u64::from(primary.slots.contains(home)),
         None => (u128::from(bytes) * primary.slots.len() as u128 / SLOTS as u128) as u64,
@@ -125,55 +125,6 @@ fn share_of_others(usages: &Usages, inventory: &Inventory, homes: &Homes, primar
     others
 }
 
-/// Fails if a database would exceed its limit in the target, and so refuse or evict some of the restored keys.
-pub(super) fn check_database_limits(
-    connector: &Connector,
-    target: &Deployment,
-    inventory: &Inventory,
-    homes: &Homes,
-) -> Result<()> {
-    let settings = target
-        .informant()
-        .map(|node| optional(read_settings(connector, node)));
-    let limits = settings
-        .transpose()?
-        .flatten()
-        .map(|it| it.database_maxmemory);
-    for (db, limit) in limits.into_iter().flatten().filter(|it| it.1 > 0) {
-        let Some(database) = inventory.databases.get(&db) else {
-            continue;
-        };
-        for primary in target.primaries() {
-            let needed = match homes.get(db) {
-                Some(_) => share(database.memory_in(&SlotSet::full()), db, homes, primary),
-                None => database.memory_in(&primary.slots),
-            };
-            let limit = share(limit, db, homes, primary);
-            ensure!(
-                needed <= limit,
-                "database {db} would take about {} on {primary}, where its limit is {}; raise that for the restore with `almandine database set {db} --maxmemory SIZE`",
-                output::bytes(needed),
-                output::bytes(limit)
-            );
-        }
-    }
-    Ok(())
-}
-
-/// Returns how many keys the primaries have evicted from the databases that the restore writes.
-pub(super) fn restored_evictions(
-    connector: &Connector,
-    target: &Deployment,
-    contents: &Contents,
-) -> Result<u64> {
-    let usages = Usages::read_counters(connector, target)?;
-    // A recording can write to a database that its backup does not have.
-    let writes_all = contents.history.is_some() && contents.source.target_db().is_none();
-    let is_restored = |db| writes_all || contents.inventory.databases.contains_key(&db);
-    let restored = usages.iter().filter(|it| is_restored(it.0));
-    Ok(restored.map(|it| it.1.evicted_keys).sum())
-}
-
 /// Names the databases that the restore would make whole on `primary`, if any.
 fn advise_sharding(target: &Deployment, homes: &Homes, primary: &Node) -> String {
     let current = target.homes();
@@ -186,10 +137,10 @@ fn advise_sharding(target: &Deployment, homes: &Homes, primary: &Node) -> String
     format!(", or pass --sharded {numbers} to distribute the keys over all shards")
 }
 
-/// Fails if the target has dropped keys that it acknowledged. `evictions` is the earlier result of [`restored_evictions`].
+/// Fails if the target has dropped keys that it acknowledged. `evictions` are those before the restore.
 pub(super) fn check_result(
     connector: &Connector,
-    (before, evictions): (&Deployment, u64),
+    (before, evictions): (&Deployment, Evictions),
     contents: &Contents,
 ) -> Result<()> {
     let (inventory, db) = (&contents.inventory, contents.source.target_db());
@@ -203,7 +154,13 @@ pub(super) fn check_result(
     for _ in 0..COUNT_ATTEMPTS {
         let after = before.refresh(connector)?;
         found = keys_in(&after, db);
-        let has_lost_keys = restored_evictions(connector, &after, contents)? > evictions;
+        let now = Evictions::read(connector, &after, contents)?;
+        // The replay into one database locks it against eviction. What it evicts afterwards is up to its policy.
+        let was_locked = contents.history.is_some() && db.is_some();
+        let has_lost_keys = now.from_others > evictions.from_others && !was_locked;
+        found += now
+            .from_full_caches
+            .saturating_sub(evictions.from_full_caches);
         // Only the primaries were asked about single databases.
         let is_suspect = |node: &&Node| has_lost_keys || (node.primary.is_some() && db.is_none());
         for node in after.nodes.iter().filter(is_suspect).filter(may_evict_them) {

@@ -17,8 +17,10 @@ use super::source::Source;
 use crate::loader::Limits;
 use crate::output;
 
-/// The memory of a key beyond its name and its serialized value.
-const KEY_OVERHEAD_BYTES: usize = 28;
+/// The memory of a key beyond its name and its serialized string.
+const KEY_OVERHEAD_BYTES: usize = 19;
+/// What a collection takes in its key's entry.
+const COLLECTION_BYTES: usize = 32;
 
 /// The contents of valid files.
 #[derive(Debug, Default)]
@@ -182,8 +184,12 @@ impl Inventory {
         };
         self.permanent += u64::from(entry.expire_at.is_none() && !has_element_ttls);
         *database.slot_bytes.entry(slot).or_default() += (entry.key.len() + payload.len()) as u64;
-        let value_memory = entry.value.as_value_ref().memory(0).max(payload.len());
-        let memory = KEY_OVERHEAD_BYTES + entry.key.len() + value_memory;
+        let value_memory = match entry.value.as_value_ref() {
+            ValueRef::String(_) | ValueRef::Tagged(_) => payload.len(),
+            collection => COLLECTION_BYTES + collection.memory(0),
+        };
+        let expiry = entry.expire_at.map_or(0, |at| size_of_val(&at));
+        let memory = KEY_OVERHEAD_BYTES + entry.key.len() + expiry + value_memory;
         *database.slot_memory.entry(slot).or_default() += memory as u64;
     }
 }

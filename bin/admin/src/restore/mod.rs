@@ -6,11 +6,12 @@ mod command;
 mod history;
 mod indexes;
 mod inventory;
+mod limits;
 mod requests;
 mod source;
 mod stream;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
@@ -20,13 +21,12 @@ use almandine_protocol::Value;
 use almandine_storage::formats::rdb::Item;
 use anyhow::{Context, Result, bail, ensure};
 
-use self::checks::{
-    check_capacity, check_database_limits, check_result, keys_in, not_empty, restored_evictions,
-};
+use self::checks::{check_capacity, check_result, keys_in, not_empty};
 use self::code::Existing;
 pub use self::command::{CommandLookup, RecordedCommand};
 use self::history::History;
 use self::inventory::Inventory;
+use self::limits::{Evictions, check_database_limits};
 use self::source::{OneDatabase, Source};
 use crate::backup::recording::{Playback, Until};
 use crate::backup::{Origin, Series, Settings};
@@ -49,7 +49,7 @@ pub struct Flags {
     #[arg(long, value_name = "NUMBER", conflicts_with = "settings")]
     db: Option<u32>,
     /// Write the keys of --db to this database
-    #[arg(long, value_name = "NUMBER", requires = "db", conflicts_with = "slots")]
+    #[arg(long, value_name = "NUMBER", conflicts_with = "slots")]
     into_db: Option<u32>,
     /// First delete all keys and function libraries of the target; for one database, only its keys
     #[arg(long, conflicts_with = "replace")]
@@ -104,6 +104,8 @@ struct Contents {
     inventory: Inventory,
     history: Option<History>,
     kinds: Plan,
+    /// The databases that will be at their limits, and may evict some of the restored keys.
+    full_caches: BTreeSet<usize>,
 }
 
 impl Contents {
@@ -164,7 +166,7 @@ pub(crate) fn run(flags: &Flags, lookup: CommandLookup) -> Result<()> {
         (_, Some(_)) => "repeat it with --replace",
         _ => "repeat it with --replace or --flush",
     };
-    let evictions = restored_evictions(&connector, &before, &contents)?;
+    let evictions = Evictions::read(&connector, &before, &contents)?;
     interrupt::explain(format!("The target is partly restored; {remedy}."));
     write(flags, &connector, &contents, &mut loader)
         .and_then(|()| check_result(&connector, (&before, evictions), &contents))
@@ -267,22 +269,20 @@ fn prepare(
             not_empty(flags, db, "function libraries")
         );
     }
-    check_database_limits(connector, loader.deployment(), &inventory, &homes)?;
-    let warnings = check_capacity(
-        flags,
-        connector,
-        loader.deployment(),
-        &inventory,
-        &homes,
-        db,
-    )?;
+    let target = loader.deployment();
+    let full_caches = check_database_limits(connector, target, &inventory, &homes)?;
+    let warnings = check_capacity(flags, connector, target, &inventory, &homes, db)?;
+    let may_evict =
+        |db| format!("database {db} will be at its limit, and may evict some restored keys");
     inventory.warnings.extend(warnings);
+    inventory.warnings.extend(full_caches.iter().map(may_evict));
     Ok((
         Contents {
             source,
             inventory,
             history,
             kinds,
+            full_caches,
         },
         loader,
     ))
@@ -339,6 +339,7 @@ fn describe(
         inventory,
         history,
         kinds,
+        ..
     }: &Contents,
 ) -> Result<()> {
     kinds.print();

@@ -144,9 +144,13 @@ impl Source {
         if let Some(only) = only {
             ensure!(
                 db.is_none_or(|db| db == only),
-                "the backup has only database {only}; to restore it into another, pass --db {only} --into-db NUMBER"
+                "the backup has only database {only}; to restore it into another, pass --into-db NUMBER"
             );
         }
+        ensure!(
+            into.is_none() || db.or(only).is_some(),
+            "the backup has all databases, so --into-db needs --db"
+        );
         self.database = db.or(only).map(|from| OneDatabase {
             from,
             to: into.unwrap_or(from),

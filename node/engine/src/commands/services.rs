@@ -248,6 +248,7 @@ impl NodeCall<'_> {
         Source {
             mode: self.visible_mode(),
             is_endpoint: self.session.forwarded.is_some(),
+            db: Some(self.db),
             shared: Shared::new(self.services.0, self.params, self.cluster.cluster_view()),
             dbs: self.dbs,
             changes: self.changes.total,

@@ -316,6 +316,11 @@ impl Request<'_> {
         }
         let mut bits = self.engine.restrictions.0;
         if bits != 0 {
+            // A call of that check would make every request a twentieth slower.
+            let row = 1 << Row::DatabaseMemory as u8;
+            if bits & row != 0 && self.has_room_in_database() {
+                bits &= !row;
+            }
             let request = &mut Request { ..self };
             while bits != 0 {
                 (TABLE[bits.trailing_zeros() as usize].check)(request)?;
@@ -323,6 +328,13 @@ impl Request<'_> {
             }
         }
         Ok(())
+    }
+
+    /// A transaction may have selected another database.
+    #[inline(always)]
+    fn has_room_in_database(&self) -> bool {
+        let dbs = &self.engine.core.keyspace.dbs;
+        self.session.transaction.is_none() && dbs[self.session.db].is_surely_within_limit()
     }
 
     #[inline]

@@ -10,6 +10,12 @@ use crate::commands::table;
 pub(super) const OUT_OF_MEMORY: CommandError =
     CommandError::new("OOM command not allowed when used memory > 'maxmemory'.");
 
+pub(super) fn database_is_full(db: usize) -> CommandError {
+    CommandError::text(format!(
+        "OOM command not allowed when used memory > 'maxmemory' of database {db}."
+    ))
+}
+
 pub(super) fn check_node_memory(it: &mut Request<'_>) -> Verdict {
     let (allocates, args) = (it.has_any_flag(Flags::DENYOOM), it.args);
     let Engine { core, eviction, .. } = it.engine;
@@ -32,9 +38,7 @@ pub(super) fn check_database_memory(it: &mut Request<'_>) -> Verdict {
     let bytes = || it.args.from(0).map(<[u8]>::len).sum();
     let progress = database_limits::make_room(&mut it.engine.core, db, bytes);
     if progress == EvictionProgress::Exhausted && !is_spared_oom(it) {
-        let text =
-            format!("OOM command not allowed when used memory > 'maxmemory' of database {db}.");
-        return Err(CommandError::text(text).into());
+        return Err(database_is_full(db).into());
     }
     Ok(())
 }

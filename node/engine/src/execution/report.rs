@@ -20,6 +20,7 @@ impl Engine {
     fn report_source(&mut self) -> Source<'_> {
         Source {
             is_endpoint: false,
+            db: None,
             mode: self.core.node.mode(),
             shared: Shared::new(
                 &self.core.node,

@@ -9,6 +9,7 @@ use std::{fs, io};
 
 use almandine_catalog::params::{DATABASE_LIMITS, DATABASE_POLICIES, Param, Params};
 use almandine_storage::formats::disk::replace_file;
+use tracing::warn;
 
 pub(crate) const PARAMETERS: [&str; 2] = [DATABASE_POLICIES, DATABASE_LIMITS];
 
@@ -47,6 +48,10 @@ pub fn load(params: &mut Params) -> Result<(), String> {
     for line in text.lines() {
         let (name, value) = line.split_once(' ').unwrap_or((line, ""));
         let param = find(name).ok_or_else(|| failed(&"unknown parameter"))?;
+        let configured = param.get(params);
+        if !configured.is_empty() && configured != value.as_bytes() {
+            warn!(name, value, file = %path.display(), "A stored setting overrides the configuration; change it with `almandine database set`");
+        }
         let result = param.set(params, &[value.as_bytes()]);
         result.map_err(|error| failed(&error))?;
     }

@@ -1,5 +1,6 @@
 //! Memory usage for INFO memory, MEMORY STATS and MEMORY DOCTOR.
 
+use almandine_catalog::params::kind::Keywords;
 use almandine_platform::process;
 
 use super::Source;
@@ -41,7 +42,7 @@ pub struct Memory {
     pub limit: u64,
     /// The higher limit that the node keeps since its promotion, or 0.
     pub inherited_limit: u64,
-    /// `maxmemory-policy`.
+    /// The policy of the reader's database. Job libraries check that it is `noeviction`.
     pub policy: String,
     /// Name and version of the allocator.
     pub allocator: String,
@@ -91,7 +92,7 @@ impl Memory {
             code: functions.source_memory() as u64,
             vm: functions.vm_memory() as u64,
         };
-        let policy = params.get("maxmemory-policy").unwrap_or_default();
+        let policy = (source.db).map_or(params.maxmemory_policy, |db| params.policy_of(db));
         let (pending, freed) = node.lazyfree.counts();
         Memory {
             scripts,
@@ -116,7 +117,7 @@ impl Memory {
             system_total: process::total_memory().unwrap_or(0),
             limit: params.maxmemory,
             inherited_limit: node.inherited_limit(),
-            policy: String::from_utf8_lossy(&policy).into_owned(),
+            policy: policy.keyword().to_owned(),
             allocator: node.process.allocator.name.clone(),
             is_compacting: source.stats.keyspace.compaction.since_ms.is_some(),
             lazily_freed: (pending, freed - source.stats.baseline.lazyfreed),

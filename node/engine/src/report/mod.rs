@@ -79,6 +79,8 @@ pub struct Source<'a> {
     pub mode: Mode,
     /// Whether the reader is a client of the endpoint.
     pub is_endpoint: bool,
+    /// The database that the reader has selected, if it is a client.
+    pub db: Option<usize>,
     pub shared: Shared<'a>,
     /// The command thread's databases.
     pub dbs: &'a mut Databases,

@@ -35,8 +35,10 @@ impl Tables<Entry> {
 
     #[inline]
     pub(super) fn hides_hash(&self, hash: u64) -> bool {
-        let slot = self.table_slot(hash);
-        slot.is_some_and(|slot| self.is_hidden(slot))
+        self.has_hidden_slots()
+            && self
+                .table_slot(hash)
+                .is_some_and(|slot| self.is_hidden(slot))
     }
 
     /// Returns the number of keys in a slot, including expired ones not yet removed, or 0 without per-slot tables.

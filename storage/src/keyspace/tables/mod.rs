@@ -114,6 +114,11 @@ impl<R: Record> Tables<R> {
     }
 
     #[inline]
+    pub(crate) fn has_hidden_slots(&self) -> bool {
+        self.hidden.is_some()
+    }
+
+    #[inline]
     pub(crate) fn is_hidden(&self, slot: u16) -> bool {
         self.hidden
             .as_ref()

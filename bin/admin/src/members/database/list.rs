@@ -30,6 +30,8 @@ struct Row {
     maxmemory: Option<u64>,
     /// `None` if the user may not read the parameters.
     maxmemory_policy: Option<&'static str>,
+    /// Whether that is the server's policy, and so changes with it.
+    inherits_policy: bool,
 }
 
 impl Row {
@@ -38,7 +40,10 @@ impl Row {
         cells.extend([
             output::bytes(self.usage.bytes),
             self.maxmemory.map_or("-".to_owned(), output::bytes),
-            self.maxmemory_policy.unwrap_or("-").to_owned(),
+            match self.maxmemory_policy {
+                Some(policy) if self.inherits_policy => format!("{policy} (default)"),
+                policy => policy.unwrap_or("-").to_owned(),
+            },
             self.usage.evicted_keys.to_string(),
             self.usage.hits.to_string(),
             self.usage.misses.to_string(),
@@ -75,6 +80,8 @@ pub(super) fn list(flags: &ListFlags) -> Result<()> {
         usage: usages.get(db),
         maxmemory: (params.as_ref()).and_then(|it| it.database_maxmemory.get(&db).copied()),
         maxmemory_policy: params.as_ref().map(|it| it.policy_of(db).keyword()),
+        inherits_policy:
+            (params.as_ref()).is_none_or(|it| !it.database_maxmemory_policy.contains_key(&db)),
     }));
     if flags.json {
         output::json(&rows);

@@ -183,7 +183,7 @@ fn move_database(flags: &MoveFlags) -> Result<()> {
         .bytes;
     ensure!(
         bytes < target.room_for_move(),
-        "database {db} has about {}, which does not fit the {} of {target}; {} are free there, and a move evicts nothing",
+        "database {db} has about {}, which does not fit the {} of {target}; {} are free there, and it evicts nothing for a move; raise that limit, or lower that of a cache with `almandine database set`",
         output::bytes(bytes),
         target.capacity_name(),
         output::bytes(target.room_for_move())

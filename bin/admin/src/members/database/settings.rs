@@ -78,7 +78,11 @@ fn describe(params: &Params, db: usize) -> String {
     let limit = limit.map_or("no limit".to_owned(), |it| {
         format!("a limit of {}", output::bytes(*it))
     });
-    format!("the policy {} and {limit}", params.policy_of(db).keyword())
+    let policy = params.policy_of(db).keyword();
+    match params.database_maxmemory_policy.get(&db) {
+        Some(_) => format!("the policy {policy} and {limit}"),
+        None => format!("the server's policy, which is now {policy}, and {limit}"),
+    }
 }
 
 /// A node that does not know the parameters would evict a protected database after its promotion.

@@ -12,7 +12,7 @@ use crate::cluster::databases::home;
 use crate::commands::{Command, table};
 use crate::execution::admission::{check_stale_data, check_writable};
 use crate::execution::audit;
-use crate::execution::memory_checks::OUT_OF_MEMORY;
+use crate::execution::memory_checks::{OUT_OF_MEMORY, database_is_full};
 use crate::execution::routing::{admit_slots, first_slot};
 use crate::execution::{Caller, Core};
 use crate::scripting::Script;
@@ -136,7 +136,10 @@ impl Compounds<'_> {
             }
         }
         if rules.lacks_memory && !rules.has_written && flags.contains(Flags::DENYOOM) {
-            return Err(OUT_OF_MEMORY);
+            return Err(match self.core.keyspace.dbs[session.db].excess() {
+                0 => OUT_OF_MEMORY,
+                _ => database_is_full(session.db),
+            });
         }
         if self.core.role.is_link_down()
             && check_stale_data(self.core, command, args, session).is_err()

@@ -1,4 +1,4 @@
-//! Copies the active site's users, libraries and search definitions. Parameters stay local.
+//! Copies the active site's users, libraries, search definitions and settings of databases. Other parameters stay local.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,6 +6,16 @@ use super::Report;
 use crate::topology::{
     SettingKey, SettingKind, SettingValue, Settings, SettingsUpdate, Site, SiteChange,
 };
+
+/// Starts the names of the parameters with the policies and the limits of single databases.
+const DATABASE_SETTINGS: &[u8] = b"database-maxmemory";
+
+fn is_copied(key: &SettingKey) -> bool {
+    match key.kind {
+        SettingKind::Parameter => key.name.starts_with(DATABASE_SETTINGS),
+        kind => kind != SettingKind::Option,
+    }
+}
 
 fn update(
     own: &Settings,
@@ -30,7 +40,7 @@ pub(super) fn copy_from_report(own: &Settings, report: &Report) -> Option<SiteCh
         .map(|key| (key.clone(), None));
     let copied = theirs
         .iter()
-        .filter(|(key, _)| !matches!(key.kind, SettingKind::Parameter | SettingKind::Option))
+        .filter(|(key, _)| is_copied(key))
         .map(|(key, value)| (key.clone(), Some(value.clone())));
     let mut entries: BTreeMap<_, _> = removed.collect();
     entries.extend(copied);

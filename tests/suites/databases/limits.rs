@@ -226,6 +226,9 @@ fn the_settings_outlast_a_failover_and_a_switch_of_sites() {
     let primary = active.having("role", "master")[0];
     assert!(write(&mut direct(&active, primary, 1), "key", 150) > 0);
     standby.await_sync();
+    standby.await_that("the setting", || {
+        usage(&mut direct(&standby, 0, 1), 1, "maxmemory") == MIB
+    });
     operate(&standby, "standby switch");
     direct(&standby, 0, 1).check_contains("SET more 1", "OOM");
 }

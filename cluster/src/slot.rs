@@ -61,10 +61,26 @@ impl fmt::Display for Slot {
     }
 }
 
+/// Takes eight bytes at a time. The library's loop takes sixteen, which few keys have, and is not reliably inlined.
+#[inline]
+fn checksum(bytes: &[u8]) -> u16 {
+    let (tables, mut crc) = (CRC.table(), 0_u16);
+    let (words, rest) = bytes.as_chunks::<8>();
+    for word in words {
+        let word = u64::from_be_bytes(*word) ^ u64::from(crc) << 48;
+        let parts = word.to_le_bytes().into_iter().zip(tables);
+        crc = parts.fold(0, |sum, (byte, table)| sum ^ table[usize::from(byte)]);
+    }
+    for byte in rest {
+        crc = crc << 8 ^ tables[0][usize::from(crc.to_be_bytes()[0] ^ byte)];
+    }
+    crc
+}
+
 impl Slot {
     /// Returns the slot of a key.
     pub fn of(key: &[u8]) -> Slot {
-        Slot(CRC.checksum(hashed_part(key)) % SLOTS as u16)
+        Slot(checksum(hashed_part(key)) % SLOTS as u16)
     }
 
     /// Returns the slot of all keys that start with `prefix`, if it contains a complete hash tag.
@@ -368,6 +384,14 @@ mod tests {
         ];
         for &(key, number) in known {
             assert_eq!(Slot::of(key), slot(number), "{key:?}");
+        }
+    }
+
+    #[test]
+    fn the_checksum_of_every_length_is_that_of_the_library() {
+        let bytes = Vec::from_iter((0..100_u8).map(|it| it.wrapping_mul(151)));
+        for length in 0..bytes.len() {
+            assert_eq!(checksum(&bytes[..length]), CRC.checksum(&bytes[..length]));
         }
     }
 

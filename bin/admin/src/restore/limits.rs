@@ -11,8 +11,7 @@ use super::Contents;
 use super::checks::share;
 use super::inventory::Inventory;
 use crate::client::Connector;
-use crate::deployment::{Deployment, Usages, optional};
-use crate::members::database::read_settings;
+use crate::deployment::{Deployment, Usages, optional, read_settings};
 use crate::output;
 
 /// The part of its limit, in percent, up to which a database surely takes all restored keys.

@@ -4,9 +4,8 @@ use almandine_catalog::params::kind::Keywords;
 use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 
-use super::settings;
 use crate::client::Target;
-use crate::deployment::{DatabaseRow, Deployment, Mode, Usage, Usages, optional};
+use crate::deployment::{DatabaseRow, Deployment, Mode, Usage, Usages, optional, read_settings};
 use crate::output;
 
 const USAGE_COLUMNS: [&str; 6] = ["MEMORY", "LIMIT", "POLICY", "EVICTED", "HITS", "MISSES"];
@@ -56,7 +55,7 @@ pub(super) fn list(flags: &ListFlags) -> Result<()> {
     let connector = flags.target.connector()?;
     let deployment = Deployment::survey(&connector, &connector.seed)?;
     let informant = deployment.informant().context("no node is reachable")?;
-    let params = optional(settings::read(&connector, informant))?;
+    let params = optional(read_settings(&connector, informant))?;
     let usages = Usages::read(&connector, &deployment)?;
     let has_settings = |db| {
         let mut all = params.iter();

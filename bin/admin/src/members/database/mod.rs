@@ -9,7 +9,6 @@ use anyhow::{Context, Result, ensure};
 use self::list::{ListFlags, list};
 pub(crate) use self::moves::Move;
 use self::settings::SetFlags;
-pub(crate) use self::settings::read as read_settings;
 use crate::deployment::{Deployment, Mode, Node, Usages};
 use crate::loader::change_kind;
 use crate::members::operation::{CommonFlags, Operation};

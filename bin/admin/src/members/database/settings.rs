@@ -1,11 +1,11 @@
 //! `almandine database set`: the eviction policy and the memory limit of single databases.
 
 use almandine_catalog::params::kind::{Int, Keywords, Kind, OneOf};
-use almandine_catalog::params::{DATABASE_LIMITS, DATABASE_POLICIES, Param, Params, Policy};
+use almandine_catalog::params::{DATABASE_LIMITS, DATABASE_POLICIES, Params, Policy};
 use anyhow::{Context, Result, anyhow, ensure};
 
-use crate::client::{Connector, Fields};
-use crate::deployment::{Deployment, Mode, Node, Role, Usages};
+use crate::client::Connector;
+use crate::deployment::{Deployment, Mode, Node, Role, Usages, assign, read_settings};
 use crate::members::operation::{CommonFlags, Operation};
 use crate::output;
 
@@ -46,31 +46,6 @@ fn parse_policy(text: &str) -> Result<PolicyChoice> {
 
 fn parse_size(text: &str) -> Result<u64> {
     parse(&Int::memory(), text)
-}
-
-fn param(name: &str) -> &'static Param {
-    let (param, _) = Params::find(name.as_bytes()).expect("this release has the parameter");
-    param
-}
-
-/// Returns the parameters of `node` that concern its databases. An earlier release has no settings for single ones.
-pub(crate) fn read(connector: &Connector, node: &Node) -> Result<Params> {
-    let names = [
-        "maxmemory-policy",
-        "databases",
-        DATABASE_POLICIES,
-        DATABASE_LIMITS,
-    ];
-    let mut connection = connector.connect(&node.address)?;
-    let reply = connection.call(&[&["CONFIG", "GET"], &names[..]].concat())?;
-    let mut params = Params::default();
-    for (name, value) in Fields::from_pairs(reply).iter() {
-        if names.contains(&name) {
-            let result = param(name).set(&mut params, &[value.as_bytes()]);
-            result.map_err(|error| anyhow!("{node} has an unknown {name}: {error}"))?;
-        }
-    }
-    Ok(params)
 }
 
 fn describe(params: &Params, db: usize) -> String {
@@ -120,14 +95,13 @@ impl SetFlags {
     fn applied_to(&self, params: &Params) -> Result<Params> {
         let mut after = params.clone();
         for (name, value) in self.assignments() {
-            let result = param(name).set(&mut after, &[value.as_bytes()]);
-            result.map_err(|error| anyhow!("{name}: {error}"))?;
+            assign(&mut after, name, &value)?;
         }
         Ok(after)
     }
 
     fn are_in_effect(&self, connector: &Connector, node: &Node) -> Result<bool> {
-        let now = read(connector, node)?;
+        let now = read_settings(connector, node)?;
         let wanted = self.applied_to(&now)?;
         Ok(
             now.database_maxmemory_policy == wanted.database_maxmemory_policy
@@ -143,7 +117,7 @@ fn plan(connector: &Connector, deployment: &Deployment, flags: &SetFlags) -> Res
         "a standby takes the settings from the active site; run the command there"
     );
     let primary = deployment.primaries().find(|it| it.info.is_ok());
-    let before = read(connector, primary.context("no primary is reachable")?)?;
+    let before = read_settings(connector, primary.context("no primary is reachable")?)?;
     let count = match deployment.mode {
         Mode::Cluster => deployment.database_count(),
         _ => before.databases,

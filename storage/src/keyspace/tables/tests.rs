@@ -188,8 +188,8 @@ fn a_slot_has_a_table_while_it_has_keys() {
     tables.allocate_groups();
     assert_eq!(tables.memory(), GROUPS * size_of_val(&tables.groups[0]));
     // A group keeps its headers once it has had more than a few keys.
-    (0..5_000).for_each(|n| insert(&mut tables, &key(n)));
-    (0..5_000).for_each(|n| assert!(remove(&mut tables, &key(n))));
+    (0..20_000).for_each(|n| insert(&mut tables, &key(n)));
+    (0..20_000).for_each(|n| assert!(remove(&mut tables, &key(n))));
     let (empty, hash) = (tables.memory(), tables.hash(b"x"));
     assert_eq!(tables.empty_like().hash(b"x"), hash);
     (0..20_000).for_each(|n| insert(&mut tables, &key(n)));

@@ -19,7 +19,9 @@ drain db3:6379 --node db1:6379
 drain db3:6379 --node db1:6379 --undo
 remove db5:6379 db6:6379 --node db1:6379 --shards 2
 recover --node db1:6379 --dry-run
+repair --node db1:6379 --dry-run
 database list --node db1:6379
+database set 2 --maxmemory 2gb --maxmemory-policy allkeys-lru --node db1:6379
 database whole 1 2 --node db1:6379
 database sharded 1 --node db1:6379
 database move 2 --to db3:6379 --node db1:6379
@@ -35,6 +37,7 @@ quarantine drop --all --node db1:6379
 backup /backups/monday --node db1:6379
 backup /backups/recording --follow --node db1:6379
 restore /backups/monday --node db1:6379
+restore /backups/monday --db 3 --flush --node db1:6379
 restore a.rdb b.rdb --replace --node db1:6379
 cli --node db1:6379 GET visits
 check almandine.conf

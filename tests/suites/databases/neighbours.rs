@@ -50,9 +50,10 @@ fn a_whole_database_needs_no_other_shard_whether_that_is_busy_or_down() {
         &format!("database whole 3 --wait --on {}", cluster.id(1)),
     );
     let mut killer = direct(&cluster, 0, 0);
-    let _script = start_endless_script(&mut cluster, 0);
+    let mut script = start_endless_script(&mut cluster, 0);
     check_independent(&cluster);
     killer.check("SCRIPT KILL", "OK");
+    script.receive();
     let mut sharded = Connection::open(cluster.endpoint(1)).after(&["PING"]);
     cluster.kill(0);
     check_independent(&cluster);

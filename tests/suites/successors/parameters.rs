@@ -61,7 +61,12 @@ fn change(pair: &mut Pair, settings: &[(&str, String)]) {
     let words = settings
         .iter()
         .flat_map(|(name, value)| [*name, value.as_str()]);
-    let request = Vec::from_iter(["CONFIG", "SET"].into_iter().chain(words));
+    // A plain CONFIG SET would give the settings of databases to the primary too.
+    let is_shared = settings.iter().any(|it| it.0.starts_with("database-"));
+    let local = ["CLUSTER", "SETTINGS", "LOCAL"]
+        .into_iter()
+        .filter(|_| is_shared);
+    let request = Vec::from_iter(local.chain(["CONFIG", "SET"]).chain(words));
     if pair.successor().call(&request).expect("a reply") != Value::ok() {
         restart(pair, settings).expect("the successor starts");
     }

@@ -285,13 +285,25 @@ impl Drop for Writer {
     }
 }
 
+/// How long a request waits for its reply within one region.
+pub(super) const REPLY_TIME: Duration = Duration::from_millis(500);
+
 /// Sends a request, following redirects. Returns `None` unless it succeeds.
-pub(super) fn request(mut node: SocketAddr, db: usize, words: &[&str]) -> Option<Value> {
+pub(super) fn request(node: SocketAddr, db: usize, words: &[&str]) -> Option<Value> {
+    request_within(REPLY_TIME, node, db, words)
+}
+
+pub(super) fn request_within(
+    timeout: Duration,
+    mut node: SocketAddr,
+    db: usize,
+    words: &[&str],
+) -> Option<Value> {
     let db = db.to_string();
     let mut is_asking = false;
     for _ in 0..3 {
         let mut client = Client::connect(node).ok()?;
-        client.timeout(Duration::from_millis(500));
+        client.timeout(timeout);
         let mut requests = vec![vec!["SELECT", &db]];
         requests.extend(is_asking.then(|| vec!["ASKING"]));
         requests.push(words.to_vec());

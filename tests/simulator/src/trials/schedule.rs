@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use almandine_storage::Rng;
 
 use super::host::Host;
-use super::keys::{moving_slot, request};
+use super::keys::{REPLY_TIME, moving_slot, request};
 use super::trial::{Done, Mode, Persistence, Setting, Trial};
 use super::tripwire::{self, Fault, Trigger};
 use super::{
@@ -92,7 +92,9 @@ fn run(trial: &mut Trial, rng: &mut Rng) -> Done {
     }
     trial.stop_writer();
     trial.check()?;
-    trial.check_verdict(trial.nodes[0].port).map(drop)
+    trial
+        .check_verdict(trial.nodes[0].port, REPLY_TIME)
+        .map(drop)
 }
 
 fn run_round(trial: &mut Trial, rng: &mut Rng) -> Done {

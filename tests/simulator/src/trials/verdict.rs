@@ -5,7 +5,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use super::host::Host;
-use super::keys::{TAGS, request};
+use super::keys::{TAGS, request_within};
 use super::operations::start_tool;
 use super::trial::Trial;
 
@@ -35,7 +35,11 @@ impl Trial {
     }
 
     /// Asks the node on `port` for the verdict, and compares that with real writes.
-    pub(super) fn check_verdict(&mut self, port: u16) -> Result<Verdict, String> {
+    pub(super) fn check_verdict(
+        &mut self,
+        port: u16,
+        reply_time: Duration,
+    ) -> Result<Verdict, String> {
         let mut error = String::new();
         for _ in 0..ATTEMPTS {
             let verdict = match self.exit_code_of(&["status"], port)? {
@@ -44,7 +48,7 @@ impl Trial {
                 2 => Verdict::Unavailable,
                 code => return Err(format!("status has exited with {code}")),
             };
-            let is_writable = TAGS.iter().all(|tag| self.accepts_write(tag));
+            let is_writable = TAGS.iter().all(|tag| self.accepts_write(tag, reply_time));
             if is_writable != (verdict == Verdict::Unavailable) {
                 return Ok(verdict);
             }
@@ -53,9 +57,9 @@ impl Trial {
         Err(error)
     }
 
-    fn accepts_write(&self, tag: &str) -> bool {
+    fn accepts_write(&self, tag: &str, reply_time: Duration) -> bool {
         let key = format!("{tag}verdict");
         let mut addresses = self.nodes.iter().map(Host::address);
-        addresses.any(|it| request(it, 0, &["SET", &key, "1"]).is_some())
+        addresses.any(|it| request_within(reply_time, it, 0, &["SET", &key, "1"]).is_some())
     }
 }

@@ -8,6 +8,7 @@ use almandine_storage::Rng;
 
 use super::super::Options;
 use super::super::host::Host;
+use super::super::keys::REPLY_TIME;
 use super::super::reshapes::{self, TWO_SHARDS};
 use super::super::schedule::{choose, shut_down};
 use super::super::trial::{Done, Mode, Persistence, Setting, Trial};
@@ -340,7 +341,9 @@ impl Stage {
     /// Returns the verdict, if real writes agree with it.
     pub(super) fn verdict(&mut self) -> Result<Verdict, String> {
         let port = self.running_port()?;
-        self.trial.check_verdict(port)
+        // Between regions, one lost packet makes a durable write take more than two round trips of 250 ms.
+        let factor = if self.wan.is_some() { 3 } else { 1 };
+        self.trial.check_verdict(port, REPLY_TIME * factor)
     }
 
     /// If the verdict is healthy, kills a node. The shard must then serve: by itself, or in a pair after one command.

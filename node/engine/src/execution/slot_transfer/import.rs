@@ -22,6 +22,7 @@ use crate::execution::prefetch::likely_hash;
 use crate::execution::replay::ReplayError;
 use crate::execution::slot_transfer::trim::trim_unowned;
 use crate::execution::slot_transfer::{flushes_in, slots_of};
+use crate::execution::tier::spilling::spill_for;
 use crate::execution::{Core, Engine, Requests};
 use crate::node::effects::{Effect, PersistenceRequest};
 use crate::scripting::functions::RestorePolicy;
@@ -322,12 +323,17 @@ impl Engine {
             .as_ref()
             .is_some_and(|it| !it.is_exhausted() && it.store.obstacle() != Some(Spill::Full));
         // Imported keys cannot be evicted, so stop evicting at half of `maxmemory`, or they could displace all others.
-        match (spills || (evicts && imported < limit / 2))
-            .then(|| self.eviction.evict_for(&mut self.core, needed))
-        {
-            Some(EvictionProgress::WithinLimit) => Ok(true),
-            Some(EvictionProgress::InProgress | EvictionProgress::Waiting) => Ok(false),
-            Some(EvictionProgress::Exhausted) | None => Err(TransferError::Permanent(format!(
+        let progress = if evicts && (spills || imported < limit / 2) {
+            self.eviction.evict_for(&mut self.core, needed)
+        } else if spills {
+            spill_for(&mut self.core, needed)
+        } else {
+            EvictionProgress::Exhausted
+        };
+        match progress {
+            EvictionProgress::WithinLimit => Ok(true),
+            EvictionProgress::InProgress | EvictionProgress::Waiting => Ok(false),
+            EvictionProgress::Exhausted => Err(TransferError::Permanent(format!(
                 "Ran out of memory (OOM) during slot import: the target's maxmemory is {limit} bytes"
             ))),
         }

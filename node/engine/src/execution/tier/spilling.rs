@@ -38,6 +38,19 @@ pub(in crate::execution) fn make_room(core: &mut Core, bytes: usize) -> Option<E
     }
 }
 
+/// Spills for one time slice, until `bytes` more fit. Unlike eviction, it gives up when the tier can take no more.
+pub(in crate::execution) fn spill_for(core: &mut Core, bytes: usize) -> EvictionProgress {
+    let slice = core.start_slice(Work::Eviction, Priority::High);
+    let progress = loop {
+        let progress = make_room(core, bytes).unwrap_or(EvictionProgress::Exhausted);
+        if progress != EvictionProgress::InProgress || core.is_over(&slice) {
+            break progress;
+        }
+    };
+    core.end_slice(&slice, progress == EvictionProgress::InProgress);
+    progress
+}
+
 /// An index takes a change of a cold key for a change of its TTL, so no value may be spilled before it is reported.
 fn report_changes(core: &mut Core) {
     if core.registries.has_indexes() && !core.keyspace.changes.touched.is_empty() {

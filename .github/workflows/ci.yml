@@ -7,7 +7,7 @@ on:
   workflow_call:
     inputs:
       release:
-        description: Run the nightly job, without the experimental ports
+        description: Run the nightly steps, without the experimental ports
         type: boolean
         required: true
   schedule:
@@ -16,24 +16,49 @@ on:
 permissions:
   contents: read
 
+env:
+  NIGHTLY: ${{ (github.event_name == 'schedule' || inputs.release) && '1' || '' }}
+  LINUX_ONLY: ${{ inputs.release && '1' || '' }}
+
 jobs:
+  parts:
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    outputs:
+      list: ${{ steps.parts.outputs.list }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: parts
+        run: |
+          parts=$(printf '%s\n' tests lints)
+          if [ -n "$NIGHTLY" ]; then
+            parts=$(.ci/nightly --list)
+          fi
+          echo "list=$(jq --raw-input --null-input --compact-output '[inputs]' <<<"$parts")" >>"$GITHUB_OUTPUT"
+
   test:
+    needs: parts
     runs-on: ubuntu-latest
     timeout-minutes: 360
     strategy:
       fail-fast: false
       matrix:
-        # The nightly job includes both parts of `.ci/run`.
-        part: ${{ fromJSON((github.event_name == 'schedule' || inputs.release) && '["nightly"]' || '["tests", "lints"]') }}
+        part: ${{ fromJSON(needs.parts.outputs.list) }}
     container:
-      image: rust:1.100-bookworm
+      # The jobs rely on nothing in the image but Debian 12 and Rust.
+      image: rust:1.100-slim-bookworm
       # The tests create network namespaces and use io_uring and ptrace.
       options: --privileged --init
     steps:
+      # The checkout needs git, micromamba's action bzip2, and the cache zstd.
+      - name: Install the C compiler and what the actions need
+        run: |
+          apt-get update -qq
+          apt-get install -y -qq --no-install-recommends gcc libc6-dev git curl ca-certificates bzip2 zstd
       - uses: actions/checkout@v4
         with:
-          # The nightly job builds earlier releases from the history.
-          fetch-depth: ${{ matrix.part == 'nightly' && '0' || '1' }}
+          # This step builds earlier releases from the history.
+          fetch-depth: ${{ matrix.part == 'releases' && '0' || '1' }}
       - uses: actions/setup-go@v6
         with:
           go-version: "1.27"
@@ -49,17 +74,8 @@ jobs:
       # The builds of actions/setup-python are for Ubuntu, and this container is Debian.
       - name: Install Python
         run: |
-          install_python() {
-            micromamba create --yes --quiet --override-channels --channel conda-forge --prefix "/opt/python$1" "python=$1" pip
-            ln -s "/opt/python$1/bin/python$1" "/usr/local/bin/$2"
-          }
-          install_python "$(cat .python-version)" python3
-          if [ "$PART" = nightly ]; then
-            version=$(cat tests/data/search/.python-version)
-            install_python "$version" "python$version"
-          fi
-        env:
-          PART: ${{ matrix.part }}
+          micromamba create --yes --quiet --override-channels --channel conda-forge --prefix /opt/python "python=$(cat .python-version)" pip
+          ln -s /opt/python/bin/python3 /usr/local/bin/python3
       - name: Install Maven
         run: |
           version=3.10.3
@@ -67,15 +83,15 @@ jobs:
           echo "/opt/apache-maven-$version/bin" >>"$GITHUB_PATH"
       - run: rustup component add clippy rustfmt
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: Swatinem/rust-cache@v2
+      # The caches of the nightly steps would push these out of the repository's 10 GB.
+      - if: ${{ !env.NIGHTLY }}
+        uses: Swatinem/rust-cache@v2
         with:
           key: ${{ matrix.part }}
-      - if: matrix.part != 'nightly'
+      - if: ${{ !env.NIGHTLY }}
         run: .ci/run ${{ matrix.part }}
-      - if: matrix.part == 'nightly'
-        run: .ci/nightly
-        env:
-          LINUX_ONLY: ${{ inputs.release && '1' || '' }}
+      - if: env.NIGHTLY
+        run: .ci/nightly "$(date +%s)" ${{ matrix.part }}
 
   ports:
     if: ${{ !inputs.release }}

@@ -86,7 +86,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "a922f9b5e8e106cd4a82781a5584d6019c2a77b28adc7b513b6bf00f6b9e8148"
+    almandine/pod-checksum: "c3e980405bf64ba3e75f0d6d5bd4274ab0527c4bee9ec4dc4dc1d614334221a6"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6
@@ -157,12 +157,12 @@ spec:
             - name: REDISCLI_AUTH_FILE
               value: /auth/password
             - name: ALMANDINE_MAXMEMORY
-              valueFrom: {resourceFieldRef: {containerName: almandine, resource: requests.memory}}
+              valueFrom: {resourceFieldRef: {containerName: almandine, resource: requests.memory, divisor: "1"}}
             # Behind a sidecar, peers see the proxy's address instead of the pod's.
             - name: ALMANDINE_CLUSTER_ANNOUNCE_IP
-              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+              valueFrom: {fieldRef: {apiVersion: v1, fieldPath: status.podIP}}
             - name: ALMANDINE_REPLICA_ANNOUNCE_IP
-              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+              valueFrom: {fieldRef: {apiVersion: v1, fieldPath: status.podIP}}
             - name: ALMANDINE_CLUSTER_PRIMARIES
               valueFrom: {configMapKeyRef: {name: almandine-cluster-layout, key: shards}}
             - name: ALMANDINE_CLUSTER_REPLICAS

@@ -87,7 +87,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "5b308cfd9838cb74be0a9404c7b230568f4c1c52a6c169cea2dcf27837359cc3"
+    almandine/pod-checksum: "64db031b4752ca788d94bfcbf40c69d1a57d4598628ba7c88c117cdacda35055"
 spec:
   serviceName: almandine-nodes
   replicas: 3
@@ -162,12 +162,12 @@ spec:
             - name: REDISCLI_AUTH_FILE
               value: /auth/password
             - name: ALMANDINE_MAXMEMORY
-              valueFrom: {resourceFieldRef: {containerName: almandine, resource: requests.memory}}
+              valueFrom: {resourceFieldRef: {containerName: almandine, resource: requests.memory, divisor: "1"}}
             # Behind a sidecar, peers see the proxy's address instead of the pod's.
             - name: ALMANDINE_CLUSTER_ANNOUNCE_IP
-              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+              valueFrom: {fieldRef: {apiVersion: v1, fieldPath: status.podIP}}
             - name: ALMANDINE_REPLICA_ANNOUNCE_IP
-              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+              valueFrom: {fieldRef: {apiVersion: v1, fieldPath: status.podIP}}
           ports:
             - {name: redis, containerPort: 6379}
             - {name: nodes, containerPort: 16379}

@@ -162,7 +162,7 @@ spec:
           image: "docker.io/library/haproxy:lts"
           env:
             - name: POD_IP
-              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+              valueFrom: {fieldRef: {apiVersion: v1, fieldPath: status.podIP}}
           ports:
             - {name: redis, containerPort: 6379}
           readinessProbe:

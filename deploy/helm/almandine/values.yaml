@@ -34,7 +34,8 @@ imagePullSecrets: []
 config: {}
 
 auth:
-  # If empty, the chart generates a Secret and keeps it across upgrades. Required with `helm template` and Argo CD.
+  # If empty, the chart generates a Secret and keeps it across upgrades and rollbacks.
+  # Required with `helm template`, `helm install --no-hooks` and Argo CD.
   existingSecret: ""
   passwordKey: password
   clusterSecretKey: cluster-secret

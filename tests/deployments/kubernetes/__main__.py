@@ -28,7 +28,7 @@ RELEASES: dict[str, Json] = {
     "group": {"mode": "group", "group": {"replicas": 2}},
     "cluster": {"mode": "cluster", "cluster": {"shards": 3, "replicas": 0}},
     "standalone-tls": {"mode": "standalone", **TLS},
-    "group-tls": {"mode": "group", **TLS},
+    "group-tls": {"mode": "group", "tls": {"existingSecret": TLS_SECRET, "http": True}},
     "cluster-tls": {"mode": "cluster", "cluster": {"shards": 1, "replicas": 2}, **TLS},
     "spread": {"mode": "group", "failureDomain": "host", "tolerations": [EVICT_SOON]},
 }
@@ -50,6 +50,7 @@ ONE_HOST: Cases = {
     "scale-cluster": ("cluster", cases.scale_cluster),
     "standalone-tls": ("standalone-tls", cases.install),
     "group-tls": ("group-tls", cases.install),
+    "password": ("group-tls", cases.keep_changed_password),
     "cluster-tls": ("cluster-tls", cases.install),
     "rolling-update": ("cluster-tls", cases.roll),
 }

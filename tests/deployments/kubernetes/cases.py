@@ -2,15 +2,17 @@
 
 import json
 import os
+import secrets
 from argparse import Namespace as Options
 from contextlib import closing
 from dataclasses import replace
 
 from commands import note, require, wait
 from counter import counting
-from namespace import Json
+from namespace import Json, Pod
 from pacing import rolling_update
 from release import Release, image_values
+from resp import Connection, ErrorReply
 
 MIB = 1 << 20
 
@@ -61,6 +63,58 @@ def reinstall(release: Release, _: Options) -> None:
         release.helm("uninstall")
         wait("the pods to stop", release.namespace.timeout, lambda: not release.pods())
         release.deploy()
+
+
+def accepts(release: Release, password: str) -> list[bool]:
+    """Whether each pod accepts the password. A pod that cannot be reached raises OSError."""
+
+    def asks(pod: Pod) -> bool:
+        with closing(Connection(pod.address or "", 6379, release.tls)) as connection:
+            try:
+                connection.call("AUTH", password)
+            except ErrorReply:
+                return False
+            return True
+
+    return [asks(pod) for pod in release.pods()]
+
+
+def change_password(release: Release) -> None:
+    """Follows the three steps of the guide."""
+    old, new, timeout = release.password, secrets.token_hex(16), release.namespace.timeout
+
+    def patch(change: Json) -> None:
+        release.namespace.kubectl("patch", "secret", release.name, "--patch", json.dumps(change))
+
+    def has_switched(pod: Pod) -> bool:
+        with closing(Connection(pod.address or "", 6379, release.tls)) as connection:
+            connection.call("AUTH", new)
+            return connection.call("CONFIG", "GET", "requirepass") == [b"requirepass", new.encode()]
+
+    note("changing the password")
+    patch({"stringData": {"password-accepted": f"{old}\n{new}"}})
+    wait("the pods to accept the new password", timeout, lambda: all(accepts(release, new)))
+    patch({"stringData": {"password": new}})
+    wait("the pods to use the new password", timeout, lambda: all(has_switched(pod) for pod in release.pods()))
+    patch({"data": {"password-accepted": None}})
+    wait("the pods to refuse the old password", timeout, lambda: not any(accepts(release, old)))
+
+
+def keep_changed_password(release: Release, options: Options) -> None:
+    """An upgrade, a rollback to the revision before the change, and a reinstallation must keep a changed password."""
+    release.deploy()
+    old, revision = release.password, release.status()["version"]
+    with counting(release):
+        change_password(release)
+        new = release.password
+        with rolling_update(release):
+            release.changed({"config": {"slowlog-max-len": 77}}).deploy()
+        with rolling_update(release):
+            release.helm("rollback", str(revision))
+            release.wait_until_ready()
+        require(release.password == new, "the rollback has replaced the password")
+    reinstall(release, options)
+    require(all(accepts(release, new)) and not any(accepts(release, old)), "a pod does not have the new password")
 
 
 def scale_group(release: Release, _: Options) -> None:

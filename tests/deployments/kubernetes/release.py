@@ -91,7 +91,7 @@ class Release:
         documents = self.namespace.helm(*arguments, stdin=json.dumps(self.values)).split("---\n")
         job = f"job/{self.name}-check"
         self.namespace.kubectl("delete", job, "--ignore-not-found")
-        self.namespace.kubectl("create", "--filename=-", stdin=next(it for it in documents if "kind: Job" in it))
+        self.namespace.kubectl("create", "--filename=-", stdin=next(it for it in documents if "hook: PreSync" in it))
 
         def outcome() -> str | None:
             status = self.namespace.get(job)["status"]
@@ -135,7 +135,7 @@ class Release:
 
         return wait(f"the replacement of {old.name}", self.namespace.timeout, find)
 
-    @cached_property
+    @property
     def password(self) -> str:
         return self.namespace.secret(self.name, "password")
 

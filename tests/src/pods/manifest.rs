@@ -83,6 +83,11 @@ impl Manifest {
             .find(|object| object["kind"] == kind && object["metadata"]["name"] == name)
     }
 
+    /// All objects.
+    pub fn objects(&self) -> impl Iterator<Item = &Value> {
+        self.0.iter().filter(|object| !object.is_null())
+    }
+
     /// All objects of a kind.
     pub fn all(&self, kind: &str) -> impl Iterator<Item = &Value> {
         let has_kind = move |object: &&Value| object["kind"] == kind;

@@ -1,15 +1,15 @@
-//! The Helm chart: its output, its acceptance by a kube-apiserver, and runs with local processes as pods.
+//! The Helm chart: its output, and runs with local processes as pods.
 
 use std::fs;
 use std::time::Duration;
 
-use almandine_tests::pods::{ApiServer, Chart, Plan, Step, deploy_dir, run_plan};
+use almandine_tests::pods::{Chart, Plan, Step, deploy_dir, run_plan};
 use almandine_tests::process::{Directory, TestNode, Tool};
 use serde_json::{Value, json};
 
-const MODES: [&str; 3] = ["standalone", "group", "cluster"];
+pub(super) const MODES: [&str; 3] = ["standalone", "group", "cluster"];
 /// Values that enable the optional parts of the templates.
-const OPTIONS: &str = "tls.existingSecret=tls,tls.http=true,auth.metricsPasswordKey=metrics,auth.existingSecret=auth,serviceMonitor.enabled=true,\
+pub(super) const OPTIONS: &str = "tls.existingSecret=tls,tls.http=true,auth.metricsPasswordKey=metrics,auth.existingSecret=auth,serviceMonitor.enabled=true,\
     failureDomain=zone,persistence.storageClass=fast,podLabels.a=b,podAnnotations.a=b,nodeSelector.a=b,\
     extraVolumes[0].name=acl,extraVolumes[0].secret.secretName=acl,extraVolumeMounts[0].name=acl,extraVolumeMounts[0].mountPath=/acl,\
     tolerations[0].operator=Exists,imagePullSecrets[0].name=registry,priorityClassName=high,\
@@ -20,24 +20,9 @@ const OPTIONS: &str = "tls.existingSecret=tls,tls.http=true,auth.metricsPassword
     backup.existingSecret=cloud,backup.serviceAccountName=backup,backup.podLabels.a=b,backup.podAnnotations.a=b,\
     backup.extraVolumes[0].name=ca,backup.extraVolumes[0].secret.secretName=ca,\
     backup.extraVolumeMounts[0].name=ca,backup.extraVolumeMounts[0].mountPath=/ca";
-const EXTERNAL: &str = "mode=cluster,cluster.replicas=0,external.addresses[0].ipv4=203.0.113.1,\
+pub(super) const EXTERNAL: &str = "mode=cluster,cluster.replicas=0,external.addresses[0].ipv4=203.0.113.1,\
     external.addresses[1].ipv6=2001:db8::1,external.addresses[1].annotations.a=b,\
     external.addresses[2].ipv4=203.0.113.1,external.addresses[2].port=7002";
-/// A stand-in for the Prometheus Operator's definition, without its schema.
-const SERVICE_MONITOR_CRD: &str = "
-apiVersion: apiextensions.k8s.io/v1
-kind: CustomResourceDefinition
-metadata: {name: servicemonitors.monitoring.coreos.com}
-spec:
-  group: monitoring.coreos.com
-  scope: Namespaced
-  names: {kind: ServiceMonitor, plural: servicemonitors}
-  versions:
-    - name: v1
-      served: true
-      storage: true
-      schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}
-";
 
 #[test]
 #[ignore = "needs Helm"]
@@ -238,60 +223,6 @@ fn selectors_and_ports_are_consistent() {
         assert_eq!(service["spec"]["clusterIP"], "None");
         assert_eq!(service["spec"]["publishNotReadyAddresses"], true);
     }
-}
-
-#[test]
-#[ignore = "needs Helm and Kubernetes"]
-fn api_server_accepts_the_chart_and_unsafe_upgrades_are_refused() {
-    let (chart, server) = (Chart::find(), ApiServer::start());
-    server.kubectl("create -f -", SERVICE_MONITOR_CRD).success();
-    // A violation of the policy is then a warning on stderr, which fails the test.
-    let restrict = "label namespace default pod-security.kubernetes.io/warn=restricted";
-    server.kubectl(restrict, "").success();
-
-    let upgrade = |values: &str| {
-        let config = server.kubeconfig_flag();
-        chart.helm(&[
-            "upgrade",
-            "--install",
-            "almandine",
-            "--no-hooks",
-            &config,
-            "--set",
-            values,
-        ])
-    };
-    let secret = || {
-        server
-            .kubectl("get secret almandine -o jsonpath={.data}", "")
-            .success()
-    };
-    upgrade("group.replicas=4").success();
-    let generated = secret();
-    for (values, reason) in [
-        ("mode=cluster", "cannot change"),
-        ("tls.existingSecret=tls", "cannot change"),
-        ("group.replicas=2,image.tag=next", "separate upgrade"),
-    ] {
-        let error = upgrade(values).err;
-        assert!(error.contains(reason), "{values}: {error}");
-    }
-    upgrade("group.replicas=2").success();
-    assert_eq!(secret(), generated);
-
-    server
-        .kubectl("wait --for=condition=Established crd --all", "")
-        .success();
-    let values = format!("{EXTERNAL},{OPTIONS},backup.follow=true");
-    let mut objects = chart.helm(&["template", "--set", &values]).success();
-    for mode in MODES {
-        for values in [format!("mode={mode}"), format!("mode={mode},{OPTIONS}")] {
-            objects += &chart.helm(&["template", "--set", &values]).success();
-        }
-    }
-    server
-        .kubectl("create --dry-run=server --validate=strict -f -", &objects)
-        .success();
 }
 
 fn args_of(pod: &Value) -> impl Iterator<Item = &str> {
@@ -498,6 +429,24 @@ fn the_first_hook_refuses_to_lower_maxmemory_below_the_data() {
     assert!(!passes(&["--cacert=missing.crt"]));
     drop(node);
     assert!(passes(&[]) && !passes(&["--require-reply"]));
+}
+
+/// DNS may still have the addresses of an uninstalled release, where a connection times out.
+#[test]
+#[ignore = "needs Helm"]
+fn an_installation_checks_the_parameters_and_contacts_no_node() {
+    let manifest = Chart::find().render("mode=group");
+    let is_first = |job: &&Value| {
+        let events = job["metadata"]["annotations"]["helm.sh/hook"].as_str();
+        events.is_some_and(|it| it.contains("pre-install"))
+    };
+    let jobs: Vec<&Value> = manifest.all("Job").filter(is_first).collect();
+    let [job] = jobs[..] else {
+        panic!("expected one Job: {jobs:?}");
+    };
+    let pod = &job["spec"]["template"];
+    assert_eq!(args_of(pod).next(), Some("check"));
+    assert!(!pod.to_string().contains("--node"), "{pod}");
 }
 
 #[test]

@@ -3,3 +3,4 @@
 mod containers;
 mod kubernetes;
 mod packages;
+mod revisions;

@@ -120,26 +120,27 @@ spec:
         {{- if (.Values.external).addresses }}
         - --include=/external/$(POD_NAME).conf
         {{- end }}
+      {{- /* Each reference names all of its fields. The API server would add the others, which Argo CD reports as a difference. */}}
       env:
         {{- if (.Values.external).addresses }}
         - name: POD_NAME
-          valueFrom: {fieldRef: {fieldPath: metadata.name}}
+          valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.name}}
         {{- end }}
         # For the preStop hook, and for subcommands run with kubectl exec.
         - name: REDISCLI_AUTH_FILE
           value: /auth/{{ .Values.auth.passwordKey }}
         - name: ALMANDINE_MAXMEMORY
           {{- if eq (include "almandine.maxmemory" .) (include "almandine.memoryRequest" .) }}
-          valueFrom: {resourceFieldRef: {containerName: almandine, resource: requests.memory}}
+          valueFrom: {resourceFieldRef: {containerName: almandine, resource: requests.memory, divisor: "1"}}
           {{- else }}
           value: {{ include "almandine.maxmemory" . | quote }}
           {{- end }}
         {{- if $hasPeers }}
         # Behind a sidecar, peers see the proxy's address instead of the pod's.
         - name: ALMANDINE_CLUSTER_ANNOUNCE_IP
-          valueFrom: {fieldRef: {fieldPath: status.podIP}}
+          valueFrom: {fieldRef: {apiVersion: v1, fieldPath: status.podIP}}
         - name: ALMANDINE_REPLICA_ANNOUNCE_IP
-          valueFrom: {fieldRef: {fieldPath: status.podIP}}
+          valueFrom: {fieldRef: {apiVersion: v1, fieldPath: status.podIP}}
         {{- end }}
         {{- if eq .Values.mode "cluster" }}
         - name: ALMANDINE_CLUSTER_PRIMARIES
@@ -153,14 +154,14 @@ spec:
         {{- end }}
         {{- if eq .Values.failureDomain "region" }}
         - name: ALMANDINE_REGION
-          valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/region']"}}
+          valueFrom: {fieldRef: {apiVersion: v1, fieldPath: "metadata.labels['topology.kubernetes.io/region']"}}
         {{- end }}
         {{- if has .Values.failureDomain (list "zone" "region") }}
         - name: ALMANDINE_AVAILABILITY_ZONE
-          valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+          valueFrom: {fieldRef: {apiVersion: v1, fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
         {{- else if eq .Values.failureDomain "host" }}
         - name: ALMANDINE_AVAILABILITY_ZONE
-          valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+          valueFrom: {fieldRef: {apiVersion: v1, fieldPath: spec.nodeName}}
         {{- end }}
       ports:
         - {name: redis, containerPort: 6379}

@@ -17,18 +17,22 @@ kind: ConfigMap
 metadata: {{- include "almandine.metadata" (list . "-memory") | nindent 2 }}
 data:
   maxmemory: {{ hasKey .Values.config "maxmemory" | ternary "0" $maxmemory | quote }}
+{{- range $suffix := list "-check" "-pre-install" }}{{ with $ }}
+{{- $isFirst := eq $suffix "-pre-install" }}
+{{- /* Right after `helm uninstall`, DNS still has the addresses of the old pods, which would look like silent nodes. */}}
+{{- $mayHaveNodes := or (not $isFirst) (include "almandine.liveMaxmemory" .) }}
 ---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  {{- include "almandine.metadata" (list . "-check") | nindent 2 }}
+  {{- include "almandine.metadata" (list . $suffix) | nindent 2 }}
   annotations:
-    helm.sh/hook: pre-install,pre-upgrade{{ if not $isLowered }},pre-rollback{{ end }}
+    helm.sh/hook: {{ if $isFirst }}pre-install{{ else }}pre-upgrade{{ if not $isLowered }},pre-rollback{{ end }}{{ end }}
     helm.sh/hook-weight: "-1"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     # Helm prints the logs of containers, but not those of init containers.
     helm.sh/hook-output-log-policy: hook-failed
-    argocd.argoproj.io/hook: PreSync
+    argocd.argoproj.io/hook: {{ ternary "Skip" "PreSync" $isFirst }}
     argocd.argoproj.io/sync-wave: "-1"
     argocd.argoproj.io/hook-delete-policy: BeforeHookCreation,HookSucceeded
 spec:
@@ -58,7 +62,7 @@ spec:
             - {name: ALMANDINE_CLUSTER_PRIMARIES, value: {{ quote .Values.cluster.shards }}}
             - {name: ALMANDINE_CLUSTER_REPLICAS, value: {{ quote .Values.cluster.replicas }}}
             {{- end }}
-        {{- if not (or (hasKey .Values.config "maxmemory") (eq $maxmemory "0")) }}
+        {{- if and $mayHaveNodes (not (hasKey .Values.config "maxmemory")) (ne $maxmemory "0") }}
         - name: memory
           {{- include "almandine.hookContainer" . | nindent 10 }}
           args:
@@ -89,4 +93,5 @@ spec:
       volumes:
         - {name: tls, secret: {secretName: {{ quote . }}, optional: true}}
       {{- end }}
+{{- end }}{{ end }}
 {{- end }}

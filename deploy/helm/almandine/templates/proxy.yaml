@@ -96,7 +96,7 @@ spec:
           image: {{ quote .Values.proxy.image }}
           env:
             - name: POD_IP
-              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+              valueFrom: {fieldRef: {apiVersion: v1, fieldPath: status.podIP}}
           ports:
             - {name: redis, containerPort: 6379}
           readinessProbe:

@@ -323,6 +323,17 @@ fn a_backup_with_server_side_encryption_has_no_clear_text_and_restores() {
         grep.run(b"").succeeded()
     };
     let own_key = format!("AWS_SERVER_SIDE_ENCRYPTION=sse-c AWS_SSE_CUSTOMER_KEY_BASE64={KEY}");
+    // Under Object Lock, S3 asks for checksums. MinIO does not.
+    let with_checksums = format!("{own_key} AWS_CHECKSUM_ALGORITHM=sha256");
+    for unused_key in [
+        format!("AWS_SSE_CUSTOMER_KEY_BASE64={KEY}"),
+        format!("AWS_SERVER_SIDE_ENCRYPTION=AES256 AWS_SSE_CUSTOMER_KEY_BASE64={KEY}"),
+        format!("{own_key} AWS_SSE_KMS_KEY_ID=backups"),
+    ] {
+        let output = run(&source, "backup s3://bucket/refused", &unused_key);
+        let is_explained = output.err.contains("needs AWS_SERVER_SIDE_ENCRYPTION");
+        assert!(!output.succeeded() && is_explained, "{output:?}");
+    }
     for (name, encryption, to_restore) in [
         ("clear", "", ""),
         ("managed", "AWS_SERVER_SIDE_ENCRYPTION=AES256", ""),
@@ -331,7 +342,9 @@ fn a_backup_with_server_side_encryption_has_no_clear_text_and_restores() {
             "AWS_SERVER_SIDE_ENCRYPTION=aws:kms AWS_SSE_KMS_KEY_ID=backups",
             "",
         ),
+        ("implied", "AWS_SSE_KMS_KEY_ID=backups", ""),
         ("own", &own_key, &own_key),
+        ("checksums", &with_checksums, &own_key),
     ] {
         for _ in 0..2 {
             run(

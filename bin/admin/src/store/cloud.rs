@@ -11,6 +11,7 @@ use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{BackoffConfig, Error, ObjectStore, RetryConfig};
 
+use super::encryption;
 use super::google::with_external_account;
 
 pub(super) const RETRY: RetryConfig = RetryConfig {
@@ -75,7 +76,8 @@ pub(super) fn connect(scheme: &str, bucket: &str) -> Result<Client> {
         "s3" => {
             let builder = with_profile(AmazonS3Builder::from_env())?.with_bucket_name(bucket);
             check_aws_identity(&builder)?;
-            let builder = s3.insert(builder.with_allow_http(true).with_retry(RETRY));
+            let builder = builder.with_allow_http(true).with_retry(RETRY);
+            let builder = s3.insert(encryption::configure(builder)?);
             Arc::new(builder.clone().build()?)
         }
         "az" => {

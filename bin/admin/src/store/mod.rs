@@ -2,6 +2,7 @@
 
 mod bucket;
 mod cloud;
+mod encryption;
 mod google;
 mod local;
 mod transfer;

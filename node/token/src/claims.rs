@@ -1,13 +1,15 @@
 //! The contents of a verified token.
 
-use std::collections::BTreeMap;
-
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Map, Value};
+
+/// The claims whose string is a list with spaces, as in OAuth. Any other may be a name that a user has chosen, such as
+/// the group "not dba".
+const SCOPES: [&str; 2] = ["scope", "scp"];
 
 #[derive(Debug, Clone, Deserialize)]
 #[serde(transparent)]
-pub struct Claims(BTreeMap<String, Value>);
+pub struct Claims(Map<String, Value>);
 
 impl Claims {
     /// Returns `exp` as Unix time.
@@ -32,6 +34,11 @@ impl Claims {
 
     /// Whether a claim is `value` or contains it. A number or a boolean is compared as JSON text.
     pub fn has(&self, claim: &str, value: &str) -> bool {
+        if SCOPES.contains(&claim)
+            && let Some(Value::String(scopes)) = self.0.get(claim)
+        {
+            return scopes.split(' ').any(|it| it == value);
+        }
         self.elements(claim).iter().any(|element| match element {
             Value::String(text) => text == value,
             Value::Bool(it) => value.parse() == Ok(*it),
@@ -41,16 +48,27 @@ impl Claims {
     }
 
     pub(crate) fn lacks(&self, claim: &str) -> bool {
-        !self.0.contains_key(claim)
+        find(&self.0, claim).is_none()
     }
 
     fn elements(&self, claim: &str) -> &[Value] {
-        match self.0.get(claim) {
+        match find(&self.0, claim) {
             Some(Value::Array(elements)) => elements,
             Some(value) => std::slice::from_ref(value),
             None => &[],
         }
     }
+}
+
+/// Returns the member with exactly this name, or else the nested one whose path it is. Names may contain dots, as in
+/// `kubernetes.io.namespace`, so every dot is tried as a separator, the last one first.
+fn find<'a>(object: &'a Map<String, Value>, path: &str) -> Option<&'a Value> {
+    object.get(path).or_else(|| {
+        path.rmatch_indices('.').find_map(|(at, _)| {
+            let inner = object.get(&path[..at])?.as_object()?;
+            find(inner, &path[at + 1..])
+        })
+    })
 }
 
 fn milliseconds(seconds: &Value) -> Option<i64> {

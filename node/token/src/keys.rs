@@ -20,7 +20,7 @@ pub(crate) struct Key {
 }
 
 impl KeySet {
-    /// Parses a JWK set. It skips shared secrets, keys for encryption and unknown types.
+    /// Parses a JWK set or a SPIFFE bundle. It skips shared secrets, keys for encryption and unknown types.
     ///
     /// # Errors
     /// Fails if no key remains, so that a mistake never removes all keys.
@@ -70,10 +70,12 @@ impl Key {
     fn parse(json: &Value) -> Option<Key> {
         let jwk = Jwk::deserialize(json).ok()?;
         let key = DecodingKey::from_jwk(&jwk).ok()?;
-        let signs = matches!(
-            jwk.common.public_key_use,
-            None | Some(PublicKeyUse::Signature)
-        );
+        let signs = match &jwk.common.public_key_use {
+            None | Some(PublicKeyUse::Signature) => true,
+            // A SPIFFE bundle also has the keys of CAs, which must not sign tokens.
+            Some(PublicKeyUse::Other(purpose)) => purpose == "jwt-svid",
+            Some(PublicKeyUse::Encryption) => false,
+        };
         let algorithm = json
             .get("alg")
             .map(Algorithm::deserialize)

@@ -6,6 +6,7 @@ use std::{io, iter};
 
 use almandine_catalog::params::Params;
 use almandine_engine::commands::table;
+use almandine_platform::fs::inherited_output;
 use almandine_storage::formats::disk;
 
 use super::data::{self, StateCopy};
@@ -107,6 +108,7 @@ fn check_addresses(params: &Params) -> Result<(), String> {
 fn check_permissions(params: &Params) -> Result<(), String> {
     let may_append = |path: &str| match path {
         "" => Ok(()),
+        _ if let Some(opened) = inherited_output(Path::new(path)) => opened.map(drop),
         _ if Path::new(path).is_dir() => Err(io::ErrorKind::IsADirectory.into()),
         _ => may_write(Path::new(path)),
     };

@@ -1,7 +1,7 @@
 //! Writes the audit log to its file and to syslog, on a dedicated thread.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 use almandine_audit::{AuditLog, Record};
 use almandine_catalog::params::Params;
 use almandine_engine::node::Node;
-use almandine_platform::fs::{id_at, id_of, options_with_mode, sync_data};
+use almandine_platform::fs::{id_at, id_of, sync_data};
 use almandine_platform::process::host_name;
 use almandine_resources::moment::now_ms;
 use tracing::{Level, info, warn};
 
+use super::output;
 use super::syslog::Syslog;
 
 /// How often the file is fsynced, and a failed output is tried again.
@@ -200,7 +201,7 @@ impl AuditFile {
             // Another writer's output may come between two writes to a pipe, and inside a long one.
             return lines
                 .iter()
-                .try_for_each(|it| self.file.write_all(it.as_bytes()));
+                .try_for_each(|it| output::write_all(&self.file, it.as_bytes()));
         }
         self.unsynced_since.get_or_insert_with(Instant::now);
         self.file
@@ -208,6 +209,8 @@ impl AuditFile {
             .inspect_err(|_| {
                 // Half a line would spoil the next record. The first error is the one to report.
                 let _ = self.file.set_len(before.len());
+                // An inherited descriptor may not be in append mode, and its next write would leave a hole.
+                let _ = self.file.seek(SeekFrom::End(0));
             })
     }
 
@@ -224,8 +227,5 @@ impl AuditFile {
 }
 
 fn open_to_append(path: &Path) -> io::Result<File> {
-    options_with_mode(0o640)
-        .create(true)
-        .append(true)
-        .open(path)
+    output::open(path, 0o640)
 }

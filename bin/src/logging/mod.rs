@@ -2,9 +2,10 @@
 
 pub(crate) mod audit;
 mod logfmt;
+mod output;
 mod syslog;
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -163,7 +164,7 @@ impl LogFile {
                 Err(_) => {}
             }
         }
-        open.file.write(line)
+        output::write_all(&open.file, line).map(|()| line.len())
     }
 
     fn lock(&self) -> MutexGuard<'_, OpenFile> {
@@ -174,7 +175,7 @@ impl LogFile {
 
 impl OpenFile {
     fn new(path: &Path) -> io::Result<Self> {
-        let file = OpenOptions::new().create(true).append(true).open(path)?;
+        let file = output::open(path, 0o666)?;
         Ok(OpenFile {
             id: id_of(&file)?,
             file,

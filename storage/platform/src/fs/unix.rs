@@ -3,7 +3,7 @@
 use std::ffi::CString;
 use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, FromRawFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
@@ -81,6 +81,43 @@ pub fn options_with_mode(mode: u32) -> OpenOptions {
     let mut options = OpenOptions::new();
     options.mode(mode);
     options
+}
+
+/// Duplicates the inherited descriptor that a path such as `/dev/stdout` names. Returns `None` for any other path.
+///
+/// Linux would open the descriptor's file again, which fails for a socket and for a pipe of another user.
+pub fn inherited_output(path: &Path) -> Option<io::Result<File>> {
+    const LINKS_MAX: usize = 8;
+    let follow = |link: &std::path::PathBuf| Some(link.parent()?.join(link.read_link().ok()?));
+    let links = std::iter::successors(Some(path.to_owned()), follow);
+    let descriptor = links.take(LINKS_MAX).find_map(|it| descriptor_at(&it))?;
+    Some(duplicate_output(descriptor))
+}
+
+fn descriptor_at(path: &Path) -> Option<RawFd> {
+    match (path.parent()?.to_str()?, path.file_name()?.to_str()?) {
+        ("/dev", "stdout") => Some(libc::STDOUT_FILENO),
+        ("/dev", "stderr") => Some(libc::STDERR_FILENO),
+        ("/dev/fd" | "/proc/self/fd", number) => number.parse().ok(),
+        _ => None,
+    }
+}
+
+fn duplicate_output(descriptor: RawFd) -> io::Result<File> {
+    // SAFETY: the call takes no pointers, and fails if the descriptor is not open.
+    let control = |command| unsafe { libc::fcntl(descriptor, command, 0) };
+    let flags = control(libc::F_GETFD);
+    // The process opens all its files and sockets with this flag, and a log must not be written into one of those.
+    if flags == -1 || flags & libc::FD_CLOEXEC != 0 {
+        return Err(io::Error::other("the descriptor was not inherited"));
+    }
+    if control(libc::F_GETFL) & libc::O_ACCMODE == libc::O_RDONLY {
+        return Err(io::Error::other("the descriptor is not open for writing"));
+    }
+    let duplicate = control(libc::F_DUPFD_CLOEXEC);
+    check(duplicate != -1)?;
+    // SAFETY: the descriptor is new, so no other value owns it.
+    Ok(unsafe { File::from_raw_fd(duplicate) })
 }
 
 /// Creates a temporary directory that only this user can read.

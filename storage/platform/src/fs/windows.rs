@@ -170,6 +170,11 @@ fn information(file: &File) -> io::Result<BY_HANDLE_FILE_INFORMATION> {
     Ok(found)
 }
 
+/// No path names a descriptor.
+pub fn inherited_output(_: &Path) -> Option<io::Result<File>> {
+    None
+}
+
 pub fn id_of(file: &File) -> io::Result<FileId> {
     let found = information(file)?;
     Ok(FileId {

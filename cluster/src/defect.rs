@@ -46,19 +46,22 @@ pub enum DefectKind {
     Source,
     /// An address that clients are given for the node does not reach it.
     Address,
-    /// The node refuses all tokens, loses audit records, or has other users than its ACL file.
+    /// The node has no keys for tokens, loses audit records, or has other users than its ACL file.
     Security,
     /// This node of a standby has clients on its endpoint, and the active site has no endpoint.
     Endpoint,
     /// This replica's clock differs from its primary's, so keys would expire early or late.
     Clock,
+    /// The node has refused all recent tokens of its issuer. A client without a login can cause this, so it must never
+    /// make a node unfit.
+    Tokens,
     /// Reported by a later release.
     #[serde(other)]
     Unknown,
 }
 
 impl DefectKind {
-    pub const KNOWN: [DefectKind; 19] = [
+    pub const KNOWN: [DefectKind; 20] = [
         DefectKind::Replication,
         DefectKind::Bus,
         DefectKind::Directory,
@@ -78,6 +81,7 @@ impl DefectKind {
         DefectKind::Security,
         DefectKind::Endpoint,
         DefectKind::Clock,
+        DefectKind::Tokens,
     ];
 
     /// Returns the name in INFO and in metrics.
@@ -102,6 +106,7 @@ impl DefectKind {
             DefectKind::Security => "security",
             DefectKind::Endpoint => "endpoint",
             DefectKind::Clock => "clock",
+            DefectKind::Tokens => "tokens",
             DefectKind::Unknown => "unknown",
         }
     }
@@ -163,6 +168,9 @@ impl DefectKind {
             }
             DefectKind::Clock => {
                 "Compare TIME on the two nodes, and synchronise the clocks of their hosts."
+            }
+            DefectKind::Tokens => {
+                "Compare a refused token with the token-* parameters, the issuer's current keys and the user's rules. The next login with a token ends this defect."
             }
             DefectKind::Unknown => "Use the newest release of this program for advice.",
         }

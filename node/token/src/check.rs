@@ -7,9 +7,9 @@ use std::task::{Poll, Waker};
 
 use parking_lot::Mutex;
 
-use crate::{Claims, Refusal};
+use crate::{Claims, Refused};
 
-pub type Verdict = Result<Claims, Refusal>;
+pub type Verdict = Result<Claims, Refused>;
 
 pub struct Check {
     token: Vec<u8>,

@@ -3,6 +3,7 @@
 //! ```text
 //!   keys.rs  the issuer's public keys     claims.rs  the contents of a verified token
 //!   check.rs a verification that a client awaits
+//!   logins.rs notices that all tokens are refused
 //! ```
 //!
 //! Architecture invariant: this crate has no socket, thread or clock, and knows no user.
@@ -10,17 +11,20 @@
 mod check;
 mod claims;
 mod keys;
+mod logins;
 
 use std::sync::Arc;
 
 use almandine_catalog::params::Params;
 use arc_swap::ArcSwap;
+use jsonwebtoken::dangerous::insecure_decode_claims;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{AlgorithmFamily, Validation};
 
 pub use self::check::{Check, Verdict};
 pub use self::claims::Claims;
 pub use self::keys::{KeySet, keys_url};
+pub use self::logins::{Logins, Refused};
 
 /// The issuer's clock may be this far ahead. A token is often used in the second in which it is issued.
 const CLOCK_SKEW_MS: i64 = 30_000;
@@ -94,9 +98,10 @@ impl Verifier {
         // A token that was read from a file may end with a line break.
         let token = token.trim_ascii_end();
         // The library has no algorithm `none`, so such a header is malformed.
-        let header = jsonwebtoken::decode_header(token).map_err(|_| Refusal::Malformed)?;
+        let header = jsonwebtoken::decode_header(token)
+            .map_err(|_| Refused::of_stranger(Refusal::Malformed))?;
         if header.alg.family() == AlgorithmFamily::Hmac {
-            return Err(Refusal::Algorithm);
+            return Err(unverified(Refusal::Algorithm, token, params));
         }
         let mut validation = Validation::new(header.alg);
         validation.set_required_spec_claims(&["exp", "iss", "aud"]);
@@ -114,13 +119,38 @@ impl Verifier {
                 Ok(data) => return check_claims(data.claims, params, now_ms),
                 Err(ErrorKind::InvalidAlgorithm) => Refusal::Algorithm,
                 Err(ErrorKind::InvalidSignature) => Refusal::Signature,
-                Err(ErrorKind::InvalidIssuer) => return Err(Refusal::Issuer),
-                Err(ErrorKind::InvalidAudience) => return Err(Refusal::Audience),
-                Err(_) => return Err(Refusal::Malformed),
+                Err(ErrorKind::InvalidIssuer) => {
+                    return Err(mismatched(Refusal::Issuer, token, "iss"));
+                }
+                Err(ErrorKind::InvalidAudience) => {
+                    return Err(mismatched(Refusal::Audience, token, "aud"));
+                }
+                Err(
+                    ErrorKind::MissingRequiredClaim(claim) | ErrorKind::InvalidClaimFormat(claim),
+                ) => return Err(Refused::of_issuer(Refusal::Malformed, &claim)),
+                Err(_) => return Err(Refused::of_stranger(Refusal::Malformed)),
             };
         }
-        Err(refusal)
+        Err(unverified(refusal, token, params))
     }
+}
+
+/// Describes a token that no key has verified. Any client can write such a token, so none of its text is kept.
+fn unverified(reason: Refusal, token: &[u8], params: &Params) -> Refused {
+    let is_ours = |issuer: &str| params.token_issuer.iter().any(|it| it == issuer);
+    let claims = insecure_decode_claims::<Claims>(token);
+    if claims.is_ok_and(|it| it.values("iss").any(is_ours)) {
+        Refused::of_issuer(reason, "")
+    } else {
+        Refused::of_stranger(reason)
+    }
+}
+
+/// Describes a token with a valid signature, whose `claim` is not one of the accepted values.
+fn mismatched(reason: Refusal, token: &[u8], claim: &str) -> Refused {
+    let claims = insecure_decode_claims::<Claims>(token).ok();
+    let value = claims.as_ref().and_then(|it| it.values(claim).next());
+    Refused::of_issuer(reason, value.unwrap_or_default())
 }
 
 fn check_claims(claims: Claims, params: &Params, now_ms: i64) -> Verdict {
@@ -132,12 +162,13 @@ fn check_claims(claims: Claims, params: &Params, now_ms: i64) -> Verdict {
         "" => claims.lacks(claim),
         value => claims.has(claim, value),
     };
+    let unmet = required().find(|(claim, _)| !required().filter(|it| it.0 == *claim).any(holds));
     if claims.expires_ms() <= now_ms {
-        Err(Refusal::Expired)
+        Err(Refused::of_issuer(Refusal::Expired, ""))
     } else if claims.starts_ms() > now_ms + CLOCK_SKEW_MS {
-        Err(Refusal::NotYetValid)
-    } else if !required().all(|(claim, _)| required().filter(|it| it.0 == claim).any(holds)) {
-        Err(Refusal::RequiredClaim)
+        Err(Refused::of_issuer(Refusal::NotYetValid, ""))
+    } else if let Some((claim, _)) = unmet {
+        Err(Refused::of_issuer(Refusal::RequiredClaim, claim))
     } else {
         Ok(claims)
     }

@@ -25,10 +25,12 @@ use crate::output;
 /// The exit code when the state cannot be read, as in Nagios plugins.
 const UNKNOWN: u8 = 3;
 /// These defects last until a rolling change has reached all nodes of both sites, so it must not wait for their repair.
-const IGNORED_WHILE_ROLLING: [DefectKind; 3] = [
+const IGNORED_WHILE_ROLLING: [DefectKind; 4] = [
     DefectKind::Parameters,
     DefectKind::Standby,
     DefectKind::Reserves,
+    // The change may be the repair. Besides, a client without a login must not be able to hold it up.
+    DefectKind::Tokens,
 ];
 
 #[derive(Debug, clap::Args)]
@@ -40,7 +42,7 @@ pub struct Flags {
     /// Wait up to this long for the deployment to be healthy, and for its primaries to move to a new home region
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     wait: u32,
-    /// Ignore parameters that differ between nodes, and what the standby lacks, as during a rolling change
+    /// Ignore parameters that differ between nodes, refused tokens, and what the standby lacks, as during a rolling change
     #[arg(long)]
     rolling: bool,
     /// Only check that lowering maxmemory to SIZE would leave room for the data. Exits with 1 if it would not, or if a running node cannot be checked

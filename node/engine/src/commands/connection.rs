@@ -35,7 +35,12 @@ fn authenticate(call: &mut NodeCall<'_>, presented: Presented<'_>) -> CommandRes
     let check = call.session.token_check.take();
     let check = check.filter(|check| check.token() == presented.password);
     let verdict = check.as_ref().and_then(|check| check.verdict());
-    let attempt = presented.decide(&call.services.accounts().acl(), call.params, verdict);
+    let attempt = presented.decide(
+        &call.services.accounts().acl(),
+        call.params,
+        verdict,
+        call.services.token_logins(),
+    );
     call.services.audit().add(|| Record {
         command: Some(call.command.name),
         ..attempt.describe(call.session.client.audit_record())

@@ -15,6 +15,7 @@ use almandine_journal::journal::Journal;
 use almandine_journal::replication::Replication;
 use almandine_storage::Value;
 use almandine_tls::{Credentials, TlsConfigError};
+use almandine_token::Logins;
 
 use super::NodeCall;
 use crate::clients::pause::Pause;
@@ -139,6 +140,10 @@ impl<'a> Services<'a> {
     /// Frees large values on another thread.
     pub(crate) fn lazyfree(self) -> &'a Lazyfree {
         &self.0.lazyfree
+    }
+
+    pub(crate) fn token_logins(self) -> &'a Logins {
+        &self.0.token_logins
     }
 
     /// Users, roles and the ACL log.

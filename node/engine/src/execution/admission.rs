@@ -509,7 +509,9 @@ fn await_token(it: &mut Request<'_>) -> Verdict {
             .effects
             .emit(Effect::VerifyToken(Arc::downgrade(&check)))
         {
-            check.finish(Err(almandine_token::Refusal::UnknownKey));
+            check.finish(Err(almandine_token::Refused::of_stranger(
+                almandine_token::Refusal::UnknownKey,
+            )));
         }
         check
     });

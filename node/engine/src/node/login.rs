@@ -8,7 +8,7 @@ use almandine_catalog::Args;
 use almandine_catalog::params::Params;
 use almandine_forwarding::state::TokenLogin;
 use almandine_resources::moment::now_ms;
-use almandine_token::{Claims, Refusal, Verdict, resembles_token};
+use almandine_token::{Claims, Logins, Refusal, Refused, Verdict, resembles_token};
 
 use super::Node;
 use super::effects::Effect;
@@ -59,12 +59,13 @@ impl<'a> Presented<'a> {
         params.accepts_tokens() && resembles_token(self.password)
     }
 
-    /// Tries the password first. `verdict` is that of the token, if it is one.
+    /// Tries the password first. `verdict` is that of the token, if it is one. Its outcome is recorded in `logins`.
     pub(crate) fn decide(
         self,
         acl: &AclSnapshot,
         params: &Params,
         verdict: Option<&Verdict>,
+        logins: &Logins,
     ) -> Attempt {
         let name = self.name.unwrap_or(DEFAULT_USER);
         let accepted = acl.authenticate(name, self.password);
@@ -87,8 +88,15 @@ impl<'a> Presented<'a> {
                 result,
             };
         };
-        let claims = verdict.as_ref().map_err(|refusal| *refusal);
-        let admitted = claims.and_then(|claims| self.admit(acl, params, claims));
+        let claims = verdict.as_ref();
+        let admitted = claims.map_err(Refused::clone).and_then(|claims| {
+            let admitted = self.admit(acl, params, claims);
+            admitted.map_err(|reason| Refused::of_issuer(reason, claims.subject()))
+        });
+        match &admitted {
+            Ok((_, login)) => logins.record_success(login.expires_ms),
+            Err(refused) => logins.record_refusal(refused, self.password, now_ms()),
+        }
         Attempt {
             named: match &admitted {
                 Ok((user, _)) => Some(user.clone()),
@@ -98,7 +106,7 @@ impl<'a> Presented<'a> {
             is_token: true,
             result: admitted
                 .map(|(_, login)| Some(login))
-                .map_err(Refusal::name),
+                .map_err(|it| it.reason.name()),
         }
     }
 
@@ -170,9 +178,14 @@ impl Node {
         let params = self.params();
         let verify = || self.tokens.verify(presented.password, &params, now_ms());
         let verdict = presented.is_token(&params).then(verify);
-        if matches!(verdict, Some(Err(refusal)) if refusal.may_need_new_keys()) {
+        if matches!(&verdict, Some(Err(refused)) if refused.reason.may_need_new_keys()) {
             self.effects.emit(Effect::RefreshTokenKeys);
         }
-        presented.decide(&self.accounts.acl(), &params, verdict.as_ref())
+        presented.decide(
+            &self.accounts.acl(),
+            &params,
+            verdict.as_ref(),
+            &self.token_logins,
+        )
     }
 }

@@ -40,7 +40,7 @@ use almandine_resources::moment::now_ms;
 use almandine_storage::primitives::compaction::IsSparse;
 use almandine_storage::{Databases, Layout, Rng, SlotOf};
 use almandine_tls::Tls;
-use almandine_token::Verifier;
+use almandine_token::{Logins, Verifier};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
@@ -70,6 +70,8 @@ pub struct Node {
     pub accounts: Accounts,
     /// The issuer's keys. `TokenActor` replaces them; the HTTP and Sentinel ports verify tokens without a message.
     pub tokens: Verifier,
+    /// The recent logins with a token. Every port records its own, and a message for each would cost too much.
+    pub token_logins: Logins,
     /// Every thread that serves clients adds records, and must not wait for the writer.
     pub audit: Audit,
     /// How the process was started.
@@ -270,6 +272,7 @@ impl Node {
             traffic: Traffic::new(params.worker_threads()),
             accounts: Accounts::new(&params, commands),
             tokens: Verifier::default(),
+            token_logins: Logins::default(),
             audit: Audit::new(&params, commands),
             params: ArcSwap::from_pointee(params),
             clients: Clients::default(),

@@ -53,6 +53,11 @@ impl Health {
         }
         defects.extend(security(shared, now_ms));
         defects.extend(latest.defects.iter().cloned());
+        // Without keys, the node already has a defect that explains the refusals.
+        if node.tokens.key_count() > 0 {
+            let text = node.token_logins.defect(now_ms);
+            defects.extend(text.map(|it| Defect::new(DefectKind::Tokens, it)));
+        }
         for defect in &mut defects {
             defect.text = field_text(&defect.text);
         }

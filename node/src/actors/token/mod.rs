@@ -1,4 +1,4 @@
-//! Verifies clients' tokens, and keeps the issuer's keys current.
+//! Verifies clients' tokens, and keeps the issuer's keys current. It also logs that the node refuses every token.
 //!
 //! `NodeActor` starts `TokenActor` if `token-issuer` is set. It has a dedicated thread of low priority, so that a flood of
 //! tokens delays no connected client. It is the only writer of `Node::tokens`, and accepts `Verify` and `Refresh`. If it
@@ -10,11 +10,12 @@ use std::collections::VecDeque;
 use std::iter::from_fn;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use actix::{
     Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, SpawnHandle, WrapFuture,
 };
+use almandine_cluster::defect::DefectKind;
 use almandine_engine::node::Node;
 use almandine_platform::process;
 use almandine_resources::moment::now_ms;
@@ -25,17 +26,29 @@ use tracing::{info, warn};
 pub use self::source::Source;
 use super::exit_guard::ExitGuard;
 
+/// Logins with an unknown key wait for a load only during this first part of it.
+const LOGIN_WAIT: Duration = Duration::from_secs(5);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// Any client can cause the warning about refused tokens, so there is at most one in this time.
+const WARNING_PAUSE: Duration = Duration::from_secs(60);
+
 pub(super) struct TokenActor {
     node: Arc<Node>,
     source: Rc<Source>,
     queue: VecDeque<Weak<Check>>,
-    /// The checks that await the running load of the keys. `None` if no load runs.
+    /// The checks that await the running load of the keys. `None` if no load runs, or if it has outlasted `LOGIN_WAIT`.
     waiting: Option<Vec<Weak<Check>>>,
+    is_loading: bool,
     /// The end of the last load.
     loaded_at: Option<Instant>,
+    /// Starts the next load, or ends the wait for the running one.
     timer: Option<SpawnHandle>,
     /// The last result of a load, so that only a change is logged.
     last: Result<Vec<u8>, String>,
+    /// The time of the last warning about refused tokens.
+    warned_at: Option<Instant>,
+    /// Whether the log has that warning, but not yet its end.
+    has_open_warning: bool,
     _exit_guard: ExitGuard,
 }
 
@@ -55,6 +68,9 @@ impl TokenActor {
             source: Rc::new(source),
             queue: VecDeque::new(),
             waiting: None,
+            is_loading: false,
+            warned_at: None,
+            has_open_warning: false,
             loaded_at: None,
             timer: None,
             last: Ok(Vec::new()),
@@ -82,7 +98,10 @@ impl TokenActor {
 
     fn decide(&mut self, check: &Arc<Check>, ctx: &mut Context<Self>) {
         let verdict = self.verify(check);
-        if verdict.as_ref().is_err_and(|it| it.may_need_new_keys()) {
+        if verdict
+            .as_ref()
+            .is_err_and(|it| it.reason.may_need_new_keys())
+        {
             self.load_if_allowed(ctx);
             if let Some(waiting) = &mut self.waiting {
                 return waiting.push(Arc::downgrade(check));
@@ -100,13 +119,17 @@ impl TokenActor {
     }
 
     fn load(&mut self, ctx: &mut Context<Self>) {
-        if self.waiting.is_some() {
+        if self.is_loading {
             return;
         }
+        self.is_loading = true;
         self.waiting = Some(Vec::new());
-        if let Some(timer) = self.timer.take() {
-            ctx.cancel_future(timer);
-        }
+        self.set_timer(LOGIN_WAIT, ctx, |me, _| {
+            if me.loaded_at.is_none() {
+                info!("Still waiting for the keys of the token issuer");
+            }
+            me.finish_waiting_checks();
+        });
         let source = self.source.clone();
         let load = async move { source.load().await }.into_actor(self);
         ctx.spawn(load.map(|loaded, me, ctx| me.finish_load(loaded, ctx)));
@@ -124,6 +147,7 @@ impl TokenActor {
             Ok(text) => {
                 info!(keys, "Loaded the keys of the token issuer");
                 self.source.store(text);
+                self.node.token_logins.forget_refusals();
             }
             Err(error) => warn!(
                 keys,
@@ -131,14 +155,50 @@ impl TokenActor {
             ),
         }
         (self.last, self.loaded_at) = (result, Some(Instant::now()));
+        self.is_loading = false;
+        self.finish_waiting_checks();
+        self.set_timer(delay, ctx, Self::load);
+    }
+
+    fn finish_waiting_checks(&mut self) {
         let waiting = self.waiting.take().unwrap_or_default();
         for check in waiting.iter().filter_map(Weak::upgrade) {
             check.finish(self.verify(&check));
         }
-        self.timer = Some(ctx.run_later(delay, |me, ctx| {
+    }
+
+    fn set_timer(
+        &mut self,
+        delay: Duration,
+        ctx: &mut Context<Self>,
+        action: fn(&mut Self, &mut Context<Self>),
+    ) {
+        if let Some(timer) = self.timer.take() {
+            ctx.cancel_future(timer);
+        }
+        self.timer = Some(ctx.run_later(delay, move |me, ctx| {
             me.timer = None;
-            me.load(ctx);
+            action(me, ctx);
         }));
+    }
+
+    fn report_refusals(&mut self) {
+        let may_warn = self
+            .warned_at
+            .is_none_or(|at| at.elapsed() >= WARNING_PAUSE);
+        match self.node.token_logins.defect(now_ms()) {
+            Some(defect) if may_warn => {
+                let remedy = DefectKind::Tokens.remedy();
+                warn!(defect, remedy, "Clients cannot log in with tokens");
+                self.warned_at = Some(Instant::now());
+                self.has_open_warning = true;
+            }
+            None if self.has_open_warning => {
+                info!("The refusals of tokens have ended");
+                self.has_open_warning = false;
+            }
+            _ => {}
+        }
     }
 }
 
@@ -149,6 +209,7 @@ impl Actor for TokenActor {
         if let Err(error) = process::run_in_background() {
             warn!(%error, "Cannot lower the priority of the thread that verifies tokens");
         }
+        ctx.run_interval(REPORT_INTERVAL, |me, _| me.report_refusals());
         self.load(ctx);
     }
 }

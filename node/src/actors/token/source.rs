@@ -11,12 +11,13 @@ use almandine_catalog::params::{Params, sha256_hex, text};
 use almandine_storage::formats::disk::replace_file;
 use almandine_token::{KeySet, keys_url};
 use reqwest::{Certificate, Client};
-use tokio::time::timeout;
 use tracing::warn;
 
 const DOCUMENT_MAX: usize = 1 << 20;
-/// Logins with an unknown key wait for at most this long.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for one request. A dead name server costs 5 s for each search domain, and a pod has up to six.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// Web firewalls refuse a request without one.
+const USER_AGENT: &str = concat!("almandine/", env!("CARGO_PKG_VERSION"));
 
 #[derive(Debug)]
 pub enum Source {
@@ -88,9 +89,9 @@ impl Source {
             let text = get(client, &keys_url(&get(client, url).await?)?).await?;
             Ok((KeySet::parse(&text)?, text))
         };
-        let fetched = timeout(FETCH_TIMEOUT, fetch).await;
-        let fetched = fetched.unwrap_or_else(|_| Err("timed out".to_owned()));
-        fetched.map_err(|error| format!("{url}: {error}"))
+        fetch
+            .await
+            .map_err(|error: String| format!("{url}: {error}"))
     }
 
     pub(super) fn store(&self, text: &[u8]) {
@@ -116,7 +117,11 @@ fn read_keys(path: &Path) -> Result<(KeySet, Vec<u8>), String> {
 }
 
 fn client(params: &Params) -> Result<Client, String> {
-    let mut builder = Client::builder().https_only(true).pool_max_idle_per_host(0);
+    let mut builder = Client::builder()
+        .https_only(true)
+        .pool_max_idle_per_host(0)
+        .timeout(REQUEST_TIMEOUT)
+        .user_agent(USER_AGENT);
     if !params.token_ca_cert_file.is_empty() {
         let path = Path::new(&params.dir).join(&params.token_ca_cert_file);
         let pem = std::fs::read(path).map_err(|error| error.to_string())?;

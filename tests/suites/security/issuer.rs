@@ -103,7 +103,7 @@ impl Issuer {
     }
 }
 
-/// An HTTPS server with a discovery document at every path but that of its keys.
+/// An HTTPS server with a discovery document at every path but that of its keys. It requires a User-Agent.
 pub(super) struct Discovery {
     pub(super) url: String,
     pub(super) authority: CertificateAuthority,
@@ -163,6 +163,9 @@ fn respond(socket: TcpStream, config: Arc<ServerConfig>, url: &str, keys: String
     let mut stream = StreamOwned::new(ServerConnection::new(config).ok()?, socket);
     let lines = BufReader::new(&mut stream).lines().map_while(Result::ok);
     let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
+    // A web firewall does the same.
+    head.iter()
+        .find(|it| it.to_lowercase().starts_with("user-agent: almandine/"))?;
     let body = match head.first()?.starts_with("GET /keys ") {
         true => keys,
         false => json!({"jwks_uri": format!("{url}/keys")}).to_string(),

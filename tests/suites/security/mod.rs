@@ -4,7 +4,9 @@ mod audit;
 mod every_command;
 mod https;
 mod issuer;
+mod outputs;
 mod token_clients;
+mod token_issuers;
 mod tokens;
 mod users;
 

@@ -15,7 +15,9 @@ use crate::fixture::path;
 use crate::http::get;
 
 pub(super) const APP: &str = "ACL SETUSER app on token ~* &* +@all";
-const WRONGPASS: &str = "-WRONGPASS invalid username-password pair or user is disabled.";
+pub(super) const WRONGPASS: &str = "-WRONGPASS invalid username-password pair or user is disabled.";
+/// A node logs this if a test that only sends bad tokens lasts for ten seconds.
+pub(super) const ALL_REFUSED: &str = "Clients cannot log in with tokens";
 /// The life of a token that must expire during a test, and must not before a busy host has used it.
 const SHORT_SECONDS: u64 = 8;
 
@@ -25,14 +27,15 @@ pub(super) fn start(flags: &str) -> TestNode {
     node
 }
 
-fn log_in(node: &TestNode, user: &str, token: &str) -> String {
+pub(super) fn log_in(node: &TestNode, user: &str, token: &str) -> String {
     Connection::open(node.address()).call(&format!("AUTH {user} {token}"))
 }
 
 #[test]
 fn invalid_tokens_are_refused_and_audited() {
     let issuer = Issuer::new();
-    let (node, key) = (start(&issuer.flags()), &issuer.key);
+    let (mut node, key) = (start(&issuer.flags()), &issuer.key);
+    node.allow_warning(ALL_REFUSED);
     let valid = key.token(&json!({}));
     let payload = valid.split('.').nth(1).expect("three parts");
     let public_as_secret = |bytes: &[u8]| {
@@ -93,7 +96,8 @@ fn invalid_tokens_are_refused_and_audited() {
 #[test]
 fn no_changed_byte_of_a_token_logs_in() {
     let issuer = Issuer::new();
-    let (node, token) = (start(&issuer.flags()), issuer.key.token(&json!({})));
+    let (mut node, token) = (start(&issuer.flags()), issuer.key.token(&json!({})));
+    node.allow_warning(ALL_REFUSED);
     let mut rng = almandine_storage::Rng::new(almandine_tests::seed());
     let mut client = Client::connect(node.address()).expect("a connection");
     for at in 0..token.len() {
@@ -260,6 +264,7 @@ fn discovery_follows_a_rotation_outlasts_an_outage_and_is_not_flooded() {
         issuer.url
     ));
     node.allow_warning("Cannot load the keys of the token issuer");
+    node.allow_warning(ALL_REFUSED);
     let token = |key: &Key| key.token(&json!({"iss": issuer.url}));
     assert_eq!(log_in(&node, "app", &token(&first)), "OK");
     issuer.publish(Some(&second));

@@ -3,6 +3,7 @@
 mod damaged_log;
 mod disk_full;
 mod foreign_files;
+mod quotas;
 mod rdb;
 mod routine_operations;
 mod snapshots_and_aof;

@@ -1,6 +1,7 @@
 //! Acts on the budget of `space.rs`: starts rewrites early, holds back appends, and frees a volume that is too full for
 //! a rewrite.
 
+use std::io;
 use std::path::Path;
 use std::time::Instant;
 
@@ -90,9 +91,9 @@ impl Persistence {
     }
 
     /// Learns from a rewrite that has filled the volume, so that it is not tried again in vain.
-    pub(super) fn record_base_too_large(&mut self) {
+    pub(super) fn record_base_too_large(&mut self, error: &io::Error) {
         if let Some(usage) = self.usage() {
-            self.space.calibrate(usage.free + usage.free / 10);
+            self.space.calibrate(usage.failed_base_size(error));
         }
     }
 

@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use actix::{Context, Handler};
 use almandine_engine::node::Node;
 use almandine_journal::journal::{AofSegment, History};
+use almandine_platform::fs::is_volume_full;
 use almandine_storage::formats::aof::{IdSpan, Log, LogError};
 use almandine_storage::formats::disk::spare::is_out_of_files;
 use almandine_storage::formats::disk::{Disk, RealDisk};
@@ -212,10 +213,5 @@ impl Persistence {
 
 /// Returns whether the error is a lack of disk space or file descriptors.
 fn is_transient(error: &io::Error) -> bool {
-    let is_full = [
-        ErrorKind::StorageFull,
-        ErrorKind::QuotaExceeded,
-        ErrorKind::FileTooLarge,
-    ];
-    is_full.contains(&error.kind()) || is_out_of_files(error)
+    is_volume_full(error) || error.kind() == ErrorKind::FileTooLarge || is_out_of_files(error)
 }

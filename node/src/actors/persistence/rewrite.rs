@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::node::PersistenceFailure;
 use almandine_engine::node::file_locks::{BACKUP_AOF_NAME, DataFile};
+use almandine_platform::fs::is_volume_full;
 use almandine_storage::formats::aof::{
     BaseFormat, Log, LogError, Rewrite, StartPosition, temporary_base,
 };
@@ -108,8 +109,8 @@ impl Persistence {
         match outcome {
             Ok(size) => self.space.calibrate(size),
             Err(error) => {
-                if error.kind() == io::ErrorKind::StorageFull {
-                    self.record_base_too_large();
+                if is_volume_full(&error) {
+                    self.record_base_too_large(&error);
                 }
                 return self.rewrite_failed(&error);
             }

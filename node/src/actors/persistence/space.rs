@@ -1,6 +1,7 @@
 //! Budgets the free space of the AOF's volume. A rewrite keeps the old files until the new base is complete, so an AOF
 //! that has grown into the space for that base can never shrink again.
 
+use std::io;
 use std::path::Path;
 
 use almandine_catalog::params::Params;
@@ -22,6 +23,19 @@ pub(super) struct Usage {
     pub(super) aof_at_start: u64,
     /// The dataset in memory and in the tier.
     pub(super) dataset: u64,
+}
+
+impl Usage {
+    /// Returns the size to assume for a base that has filled the volume with `error`.
+    pub(super) fn failed_base_size(self, error: &io::Error) -> u64 {
+        let written = if error.kind() == io::ErrorKind::QuotaExceeded {
+            // Under a quota, btrfs reports the free space of the whole file system, which may be far more.
+            self.free.min(self.dataset.max(self.aof))
+        } else {
+            self.free
+        };
+        written + written / 10
+    }
 }
 
 #[derive(Debug, Default)]
@@ -225,6 +239,17 @@ mod tests {
         assert_eq!(space.snapshot_size(2 * MB), 100 * MB);
         space.record_dataset(0);
         assert_eq!(space.snapshot_size(0), 0);
+    }
+
+    #[test]
+    fn free_space_beyond_a_quota_does_not_inflate_the_next_base() {
+        let quota = io::Error::from(io::ErrorKind::QuotaExceeded);
+        assert_eq!(usage(200).failed_base_size(&quota), 44 * MB);
+        let hidden = Usage {
+            free: 1 << 40,
+            ..usage(200)
+        };
+        assert_eq!(hidden.failed_base_size(&quota), 220 * MB);
     }
 
     #[test]

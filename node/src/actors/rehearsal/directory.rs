@@ -2,18 +2,25 @@
 //! change of owner or mode.
 
 use std::fs::{self, File};
-use std::io::Write;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use almandine_catalog::params::DisklessLoad;
 use almandine_cluster::defect::{Defect, DefectKind};
 use almandine_cluster::health::{DiskUsage, DiskVitals};
 use almandine_engine::node::Node;
-use almandine_platform::fs::{free_space, is_out_of_files, volume_space};
+use almandine_platform::fs::{free_space, is_out_of_files, is_volume_full, volume_space};
+use almandine_storage::formats::disk::write_incompressible;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
 use super::TIMEOUT;
+
+/// The size of the probe on a volume that reports little free space, which the probe must not take from other files.
+const SMALL_PROBE: u64 = 4 << 10;
+/// The size of the probe otherwise. A quota that the reported free space ignores, as on btrfs, rejects a large write as
+/// a whole, and still admits small ones afterwards.
+const LARGE_PROBE: u64 = 1 << 20;
 
 /// Whether the directories are writable, and their volume.
 type Checked = (Result<(), String>, Option<DiskUsage>);
@@ -43,8 +50,7 @@ impl Directories {
             self.running = Some(spawn_blocking(move || {
                 let aof = aof.filter(|it| it.exists());
                 let dirs = Vec::from_iter([PathBuf::from(".")].into_iter().chain(aof));
-                let written = dirs.iter().try_for_each(|dir| write_to(dir, &probe, &root));
-                (written, measure(&dirs))
+                inspect(&dirs, &probe, &root)
             }));
         }
         let problem = match timeout(TIMEOUT, self.running.as_mut()?).await {
@@ -61,6 +67,26 @@ impl Directories {
         };
         Some(Defect::new(DefectKind::Directory, problem))
     }
+}
+
+/// `dirs` are relative to the working directory, whose name is `root`.
+fn inspect(dirs: &[PathBuf], probe: &str, root: &Path) -> Checked {
+    let failure = dirs
+        .iter()
+        .find_map(|dir| Some((dir, write_to(dir, probe).err()?)));
+    let mut usage = measure(dirs);
+    let Some((dir, error)) = failure else {
+        return (Ok(()), usage);
+    };
+    if let Some(usage) = &mut usage
+        && is_volume_full(&error)
+    {
+        // Whatever the file system reports, the node cannot use it.
+        usage.free = 0;
+    }
+    let dir = std::path::absolute(dir).unwrap_or(root.into());
+    let problem = format!("cannot write to the directory {}: {error}", dir.display());
+    (Err(problem), usage)
 }
 
 /// Measures the fullest volume of `dirs`, and the snapshots that are being written or received there.
@@ -111,24 +137,28 @@ fn account(node: &Node, usage: DiskUsage) -> DiskVitals {
     })
 }
 
-/// `dir` is relative to the working directory, whose name is `root`.
-fn write_to(dir: &Path, probe: &str, root: &Path) -> Result<(), String> {
+fn write_to(dir: &Path, probe: &str) -> io::Result<()> {
     let path = dir.join(probe);
+    let has_plenty = free_space(dir) > Some(16 * LARGE_PROBE);
     let written = File::create(&path).and_then(|mut file| {
         // Without a name, the file cannot be left behind by a crash.
         fs::remove_file(&path)?;
-        file.write_all(&[0; 4096])
+        write_incompressible(&mut file, SMALL_PROBE)?;
+        if !has_plenty {
+            return Ok(());
+        }
+        match write_incompressible(&mut file, LARGE_PROBE - SMALL_PROBE) {
+            // A limit on the size of each file leaves the directory writable.
+            Err(error) if error.kind() == ErrorKind::FileTooLarge => Ok(()),
+            written => written,
+        }
     });
-    let problem = match written {
+    match written {
         // This says nothing about the disk, and `maxclients` has its own warning.
-        Err(error) if is_out_of_files(&error) => return Ok(()),
-        Err(error) => error.to_string(),
-        Ok(()) if free_space(dir) == Some(0) => "the volume is full".to_owned(),
-        Ok(()) => return Ok(()),
-    };
-    let dir = std::path::absolute(dir).unwrap_or(root.into());
-    Err(format!(
-        "cannot write to the directory {}: {problem}",
-        dir.display()
-    ))
+        Err(error) if is_out_of_files(&error) => Ok(()),
+        Ok(()) if free_space(dir) == Some(0) => {
+            Err(io::Error::new(ErrorKind::StorageFull, "the volume is full"))
+        }
+        written => written,
+    }
 }

@@ -32,6 +32,14 @@ pub fn free_space(dir: &Path) -> Option<u64> {
     volume_space(dir).map(|it| it.free)
 }
 
+/// Returns whether the error means that the volume is full. ZFS, btrfs and CephFS report their size limits as quotas.
+pub fn is_volume_full(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
+}
+
 /// How long [`write_out`] waits for writeback.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Until {
@@ -140,8 +148,16 @@ mod tests {
             assert_eq!(link_count(&old).unwrap(), 2);
             may_write(dir).unwrap();
             assert!(free_space(dir) > Some(0));
-            assert_eq!(no_space().kind(), io::ErrorKind::StorageFull);
+            assert!(is_volume_full(&no_space()));
         });
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn an_exceeded_quota_is_a_full_volume() {
+        let is_full = |code| is_volume_full(&io::Error::from_raw_os_error(code));
+        assert!(is_full(libc::EDQUOT) && is_full(libc::ENOSPC));
+        assert!(!is_full(libc::EIO) && !is_full(libc::EROFS));
     }
 
     #[cfg(unix)]

@@ -9,6 +9,7 @@ pub mod spare;
 
 use std::fmt::Debug;
 use std::fs;
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::path::Path;
 
@@ -16,6 +17,27 @@ use almandine_platform::fs::{options_with_mode, rename, sync_all};
 
 pub use crash::CrashDisk;
 pub use real::RealDisk;
+
+use crate::Rng;
+
+/// Writes `bytes` random bytes. A file system that compresses or deduplicates must store all of them, unlike zeros.
+///
+/// # Errors
+/// Returns the first I/O error.
+pub fn write_incompressible(out: &mut impl io::Write, bytes: u64) -> io::Result<()> {
+    // Each call has another seed, because the files of several nodes may share a deduplicating pool.
+    let mut rng = Rng::new(RandomState::new().hash_one(bytes));
+    let mut block = vec![[0; 8]; 8 << 10];
+    let mut left = bytes;
+    while left > 0 {
+        block.fill_with(|| rng.bits().to_le_bytes());
+        let block = block.as_flattened();
+        let part = left.min(block.len() as u64);
+        out.write_all(&block[..part as usize])?;
+        left -= part;
+    }
+    Ok(())
+}
 
 /// Fsyncs the parent directory of `path`, making its creation, rename or removal durable.
 ///

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use almandine_platform::fs::is_volume_full;
+
 /// A metadata store failure. The node must not continue as if its state were persisted.
 #[derive(Debug, thiserror::Error)]
 pub enum MetaStoreError {
@@ -65,13 +67,13 @@ pub enum Corruption {
 impl MetaStoreError {
     pub(super) fn from_io(operation: &'static str, path: &Path, source: io::Error) -> Self {
         let path = path.to_owned();
-        match source.kind() {
-            io::ErrorKind::StorageFull => MetaStoreError::Full { path, source },
-            _ => MetaStoreError::Disk {
-                operation,
-                path,
-                source,
-            },
+        if is_volume_full(&source) {
+            return MetaStoreError::Full { path, source };
+        }
+        MetaStoreError::Disk {
+            operation,
+            path,
+            source,
         }
     }
 

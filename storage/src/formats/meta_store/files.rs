@@ -7,14 +7,15 @@
 //! at startup and whenever the log grows long.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
 use almandine_platform::fs::{
-    RENAMES_BUSY_DIRS, open_dir, open_to_sync, read_despite_lock, rename, sync_all, sync_dir,
+    RENAMES_BUSY_DIRS, is_volume_full, open_dir, open_to_sync, read_despite_lock, rename, sync_all,
+    sync_dir,
 };
 
 use super::chunks::{self, Chunk};
@@ -22,7 +23,10 @@ use super::error::MetaStoreError;
 use super::frame::frame;
 use super::{FORMAT, FORMAT_KEY, SledStore};
 use crate::formats::disk::spare::{self, is_out_of_files};
-use crate::formats::disk::sync_parent;
+use crate::formats::disk::{sync_parent, write_incompressible};
+
+/// The suffix of reserved space that is being written in place of the `.ballast` file.
+const NEW_BALLAST: &str = "new.ballast";
 
 /// sled closes its files on background threads after it is dropped, so its lock is polled up to this many times (at
 /// least 30 s).
@@ -308,45 +312,67 @@ fn remove_partial_snapshots(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Reserves disk space in a `.ballast` file, to be freed when the disk fills up. Creates the file if it is missing,
-/// unless the disk is full.
+/// Reserves disk space in a `.ballast` file, to be freed when the disk fills up. Creates the file if it is missing, and
+/// replaces one of zeros, unless the disk is full.
 pub(super) fn ensure_reserved_space(dir: &Path, bytes: u64) -> Result<(), MetaStoreError> {
-    if bytes == 0 || has_reserved_space(dir, bytes) {
+    if bytes == 0 {
         return Ok(());
     }
     let path = with_suffix(dir, "ballast");
-    match fill(&path, bytes) {
-        // Remove the partial file.
-        Err(error) if error.kind() == ErrorKind::StorageFull => free_reserved_space(dir).map(drop),
-        filled => filled.map_err(|error| MetaStoreError::from_io("fill", &path, error)),
+    let to_error = |error| MetaStoreError::from_io("fill", &path, error);
+    if !has_reserved_space(dir, bytes) {
+        return fill(&path, bytes).map(drop).map_err(to_error);
     }
+    if !starts_with_zeros(&path).map_err(to_error)? {
+        return Ok(());
+    }
+    // Releases up to 0.9 wrote zeros. They do reserve space on a file system without compression, so the file stays
+    // until its replacement is complete.
+    let replacement = with_suffix(dir, NEW_BALLAST);
+    let is_complete = fill(&replacement, bytes).map_err(to_error)?;
+    if is_complete {
+        rename(&replacement, &path).map_err(to_error)?;
+    }
+    Ok(())
 }
 
 pub(super) fn has_reserved_space(dir: &Path, bytes: u64) -> bool {
     fs::metadata(with_suffix(dir, "ballast")).is_ok_and(|found| found.len() >= bytes)
 }
 
-/// Deletes the file that reserves disk space. Returns whether it existed.
+/// Deletes the files that reserve disk space. Returns whether there was one.
 pub(super) fn free_reserved_space(dir: &Path) -> Result<bool, MetaStoreError> {
-    let path = with_suffix(dir, "ballast");
-    match fs::remove_file(&path) {
-        Ok(()) => Ok(true),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(MetaStoreError::from_io("remove", &path, error)),
+    let mut has_freed = false;
+    for path in ["ballast", NEW_BALLAST].map(|suffix| with_suffix(dir, suffix)) {
+        match fs::remove_file(&path) {
+            Ok(()) => has_freed = true,
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => return Err(MetaStoreError::from_io("remove", &path, error)),
+        }
     }
+    Ok(has_freed)
 }
 
-/// Writes actual zeros, because a sparse file reserves no space.
-fn fill(path: &Path, bytes: u64) -> io::Result<()> {
-    let mut file = File::create(path)?;
-    let zeros = [0; 1 << 16];
-    let mut left = bytes;
-    while left > 0 {
-        let part = left.min(zeros.len() as u64);
-        file.write_all(&zeros[..part as usize])?;
-        left -= part;
+fn starts_with_zeros(path: &Path) -> io::Result<bool> {
+    let mut start = Vec::new();
+    File::open(path)?.take(64).read_to_end(&mut start)?;
+    Ok(start.iter().all(|byte| *byte == 0))
+}
+
+/// Writes a file that takes `bytes` of disk space. Returns `false`, and leaves no file, if the disk is full.
+fn fill(path: &Path, bytes: u64) -> io::Result<bool> {
+    let filled = File::create(path).and_then(|mut file| {
+        write_incompressible(&mut file, bytes)?;
+        sync_all(&file)
+    });
+    match filled {
+        Ok(()) => Ok(true),
+        Err(error) if is_volume_full(&error) => match fs::remove_file(path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+            _ => Ok(false),
+        },
+        Err(error) => Err(error),
     }
-    sync_all(&file)
 }
 
 /// Appends a suffix: `cluster.db` and `tmp` give `cluster.db.tmp`.

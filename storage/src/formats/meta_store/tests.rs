@@ -337,3 +337,31 @@ fn export_replaces_file() {
     assert_eq!(fs::read_to_string(&path).unwrap(), "two\n");
     assert_eq!(fs::read_dir(&temp.0).unwrap().count(), 1);
 }
+
+fn compressed_size(bytes: &[u8]) -> usize {
+    zstd::bulk::compress(bytes, 3).unwrap().len()
+}
+
+#[test]
+fn reserved_space_can_be_neither_compressed_nor_deduplicated() {
+    let reserves = [TempDir::new(), TempDir::new()].map(|temp| {
+        MetaStore::open_with_reserved_space(&temp.dir(), 200_001).unwrap();
+        fs::read(temp.0.join("cluster.db.ballast")).unwrap()
+    });
+    let both = reserves.concat();
+    assert_eq!(both.len(), 400_002);
+    assert!(compressed_size(&both) >= both.len());
+}
+
+#[test]
+fn reserved_space_of_zeros_is_replaced_once() {
+    let temp = TempDir::new();
+    let path = temp.0.join("cluster.db.ballast");
+    fs::write(&path, vec![0; 1 << 16]).unwrap();
+    temp.open().unwrap();
+    let replaced = fs::read(&path).unwrap();
+    assert!(compressed_size(&replaced) >= 1 << 16);
+    assert!(!temp.0.join("cluster.db.new.ballast").exists());
+    temp.open().unwrap();
+    assert!(fs::read(&path).unwrap() == replaced);
+}

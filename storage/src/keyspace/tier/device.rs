@@ -6,7 +6,8 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use almandine_platform::fs::{
-    free_space, open_direct, options_with_mode, punch_hole, read_exact_at, write_all_at,
+    free_space, is_volume_full, open_direct, options_with_mode, punch_hole, read_exact_at,
+    write_all_at,
 };
 
 /// Nothing else in the directory is touched.
@@ -76,7 +77,7 @@ impl FileDevice {
         let size = previous.max(free.saturating_add(own_files) / 2);
         match write_all_at(&self.lock, &size.to_le_bytes(), 0) {
             // The node must start on a full volume.
-            Err(error) if error.kind() != ErrorKind::StorageFull => Err(error),
+            Err(error) if !is_volume_full(&error) => Err(error),
             _ => Ok(size),
         }
     }

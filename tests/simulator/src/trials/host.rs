@@ -1,6 +1,7 @@
 //! A simulated host with the arguments of its process, and a client for it.
 
 use std::fs::File;
+use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -50,9 +51,9 @@ impl Host {
         ]);
         // Neither of these is simulated.
         host.add_args(&["--io-uring", "no", "--busy-poll-us", "0"]);
-        // A sparse file saves each member from filling its reserve.
+        // A sparse file saves each member from filling its reserve. One that starts with zeros would be replaced.
         File::create(host.path("nodes.db.ballast"))
-            .and_then(|file| file.set_len(64 << 20))
+            .and_then(|mut file| file.write_all(&[1]).and_then(|()| file.set_len(64 << 20)))
             .expect("a new disk");
         os::write_back(host.id, "");
         host

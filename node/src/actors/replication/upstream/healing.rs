@@ -7,6 +7,7 @@ use almandine_catalog::params::Params;
 use almandine_engine::node::Node;
 use almandine_journal::quarantine::{FileFormat, Quarantine};
 use almandine_journal::replication::verification::may_change_replicated_keys;
+use almandine_platform::fs::is_volume_full;
 use tracing::{error, warn};
 
 use super::{Link, LinkError, quarantine};
@@ -37,7 +38,7 @@ impl Space {
     }
 
     fn record_failure(&self, error: &io::Error) {
-        self.was_full.set(error.kind() == StorageFull);
+        self.was_full.set(is_volume_full(error));
     }
 }
 

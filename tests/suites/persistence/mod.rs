@@ -1,5 +1,6 @@
 //! Snapshots, the AOF and the files of other servers, also after crashes and on failing disks.
 
+mod cancelled_saves;
 mod damaged_log;
 mod disk_full;
 mod foreign_files;

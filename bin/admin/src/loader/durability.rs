@@ -8,7 +8,7 @@ use almandine_protocol::Value;
 use anyhow::{Context, Result, ensure};
 
 use super::Loader;
-use crate::client::{Connection, ErrorReply};
+use crate::client::{Connection, ErrorReply, Fields};
 use crate::deployment::{Deployment, Node, Role};
 use crate::output;
 
@@ -106,24 +106,38 @@ fn save(connection: &mut Connection) -> Result<()> {
     if connection.parameter("save")?.is_empty() {
         return Ok(());
     }
-    // A snapshot that is already running may lack the last writes.
-    while let Err(error) = connection.call(&["BGSAVE"]) {
-        if !ErrorReply::of(&error)
-            .is_some_and(|reply| reply.contains("in progress") || reply.contains("BGSAVE SCHEDULE"))
-        {
-            return Err(error);
+    loop {
+        // A snapshot that is already running may lack the last writes.
+        let before = wait_for_save(connection)?.number("rdb_saves");
+        if let Err(error) = connection.call(&["BGSAVE"]) {
+            if !ErrorReply::of(&error).is_some_and(|reply| {
+                reply.contains("in progress") || reply.contains("BGSAVE SCHEDULE")
+            }) {
+                return Err(error);
+            }
+            thread::sleep(POLL_INTERVAL);
+            continue;
         }
-        thread::sleep(POLL_INTERVAL);
+        let info = wait_for_save(connection)?;
+        ensure!(
+            info.get("rdb_last_bgsave_status") == Some("ok"),
+            "{} cannot write its snapshot; see its log",
+            connection.address()
+        );
+        // BGSAVE CANCEL leaves the status `ok`, so only the count shows that the snapshot was written.
+        let was_cancelled = before.is_some() && info.number("rdb_saves") == before;
+        if !was_cancelled {
+            return Ok(());
+        }
     }
+}
+
+/// Returns INFO persistence once no snapshot is running.
+fn wait_for_save(connection: &mut Connection) -> Result<Fields> {
     loop {
         let info = connection.fields(&["INFO", "persistence"])?;
         if info.number("rdb_bgsave_in_progress") != Some(1) {
-            ensure!(
-                info.get("rdb_last_bgsave_status") == Some("ok"),
-                "{} cannot write its snapshot; see its log",
-                connection.address()
-            );
-            return Ok(());
+            return Ok(info);
         }
         thread::sleep(POLL_INTERVAL);
     }

@@ -88,6 +88,8 @@ pub enum PersistenceRequest {
     SaveInBackground,
     /// FLUSHALL has run without save points: cancel the snapshot of BGSAVE.
     CancelBackgroundSave,
+    /// BGSAVE CANCEL; this client waits for the reply.
+    CancelSave { client: u64 },
     /// Rewrite the AOF.
     Rewrite,
     /// Take the snapshot of a backup.

@@ -184,6 +184,11 @@ impl<F> Machine<F> {
         None
     }
 
+    /// Returns whether a SAVE waits for the running snapshot to end.
+    pub(super) fn has_waiting_save(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     pub(super) fn started(&mut self, running: Running) {
         assert!(self.running.is_none(), "two snapshots are running");
         self.running = Some(running);

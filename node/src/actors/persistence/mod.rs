@@ -22,6 +22,7 @@
 mod aof_state;
 mod backlog;
 mod backup;
+mod cancellation;
 mod direct;
 pub(super) mod file_age;
 mod flush;

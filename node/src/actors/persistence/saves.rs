@@ -215,6 +215,7 @@ impl Handler<Execute> for PersistenceActor {
                 me.shard.do_send(ReloadAof { client });
             }
             PersistenceRequest::CancelBackgroundSave => me.cancel_background_save(),
+            PersistenceRequest::CancelSave { client } => me.cancel_save(client),
             PersistenceRequest::StartBackup | PersistenceRequest::SaveIfRequired => {
                 me.run_due_jobs()
             }

@@ -55,6 +55,7 @@ fn bgsave(call: &mut NodeCall<'_>) -> CommandResult {
     let may_schedule = match call.args.len() {
         1 => false,
         2 if call.args.is(1, "schedule") => true,
+        2 if call.args.is(1, "cancel") => return cancel(call),
         _ => return Err(CommandError::SYNTAX),
     };
     let mut state = call.services.persistence().lock();
@@ -78,6 +79,17 @@ fn bgsave(call: &mut NodeCall<'_>) -> CommandResult {
         false => "Background saving started",
     });
     Ok(())
+}
+
+/// Only the persistence actor knows the purpose of the running snapshot, so it replies.
+fn cancel(call: &mut NodeCall<'_>) -> CommandResult {
+    if call.in_exec {
+        return Err(CommandError::new(
+            "ERR BGSAVE CANCEL is not allowed in a transaction",
+        ));
+    }
+    let client = call.session.id();
+    submit_and_wait(call, PersistenceRequest::CancelSave { client })
 }
 
 fn bgrewriteaof(call: &mut NodeCall<'_>) -> CommandResult {
@@ -135,9 +147,9 @@ pub(super) const BGSAVE: Command = Command {
         .union(Flags::NOSCRIPT),
     group: Group::Server,
     since: "1.0.0",
-    summary: "Saves an RDB snapshot in the background.",
+    summary: "Saves an RDB snapshot in the background, or cancels that.",
     complexity: "O(1)",
-    args: "[SCHEDULE]",
+    args: "[operation=<SCHEDULE|CANCEL>]",
     run: Run::Node(bgsave),
     ..Command::DEFAULTS
 };

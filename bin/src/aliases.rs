@@ -28,6 +28,11 @@ pub(crate) fn program_name() -> Option<String> {
     Some(Path::new(&path).file_stem()?.to_str()?.to_owned())
 }
 
+/// Returns whether the binary was called `valkey-server`, `valkey-sentinel` or the like.
+pub(crate) fn has_valkey_name() -> bool {
+    program_name().is_some_and(|name| name.starts_with("valkey-"))
+}
+
 /// Returns the name and the rest of the line that `--version` prints. Scripts parse the line of `redis-server`.
 pub(crate) fn version_line() -> (&'static str, String) {
     let (commit, bits) = (env!("COMMIT"), usize::BITS);

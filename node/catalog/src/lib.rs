@@ -48,6 +48,8 @@ pub use value_use::ValueUse;
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The Redis version that Almandine implements, as recorded in RDB files. Clients see the `redis-version` parameter.
 pub const REDIS_VERSION: &str = "8.10.0";
+/// The Valkey version that a node reports under one of Valkey's program names.
+pub const VALKEY_VERSION: &str = "9.1.0";
 /// The IDs of the endpoint's clients have this bit, and no higher one, so they differ from local ones and are exact as doubles.
 pub const ENDPOINT_CLIENT_BIT: u64 = 1 << 52;
 

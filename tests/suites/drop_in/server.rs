@@ -4,7 +4,7 @@ use std::fs;
 
 use almandine_catalog::REDIS_VERSION;
 use almandine_tests::process::{Directory, Server, ServerBuilder, Tool, build};
-use almandine_tests::resp::Value;
+use almandine_tests::resp::{Value, info_field};
 
 use super::link;
 
@@ -54,6 +54,31 @@ fn the_version_line_starts_like_that_of_redis_and_names_almandine() {
             );
             assert!(line.contains(" (Almandine "), "{line}");
         }
+    }
+}
+
+#[test]
+fn info_has_a_valkey_version_under_the_names_of_valkey_or_by_parameter() {
+    for (name, setting, expected) in [
+        ("almandine", "", None),
+        ("redis-server", "", None),
+        ("valkey-server", "", Some("9.1.0")),
+        ("valkey-sentinel", "", Some("9.1.0")),
+        ("valkey-server", "valkey-version no", None),
+        ("almandine", "valkey-version 9.0.2", Some("9.0.2")),
+    ] {
+        let dir = Directory::new();
+        let file = dir.path("server.conf");
+        fs::write(&file, setting).unwrap();
+        let builder = ServerBuilder::new(Server::AlmandineAt(link(&dir, name)));
+        let node = builder.config_file(file.clone()).run().unwrap();
+        let mut client = node.client();
+        let info = client.line("INFO server").unwrap().text().unwrap();
+        assert_eq!(info_field(&info, "valkey_version"), expected, "{name}");
+        // Valkey and earlier releases refuse a file with this parameter, so a rewrite must not add it.
+        assert_eq!(client.line("CONFIG REWRITE").unwrap(), Value::ok());
+        let has_parameter = fs::read_to_string(file).unwrap().contains("valkey-version");
+        assert_eq!(has_parameter, !setting.is_empty(), "{name}");
     }
 }
 

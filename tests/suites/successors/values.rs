@@ -180,6 +180,7 @@ const CHOSEN: &[&str] = &[
     "database-maxmemory-policy=1 allkeys-lru",
     "notify-keyspace-events=",
     "redis-version=7.0.0",
+    "valkey-version=9.0.0",
     "proc-title-template={title}",
     "oom-score-adj-values=1 2 3",
     "latency-tracking-info-percentiles=90",
@@ -297,6 +298,8 @@ fn unlisted(param: &'static Param, relation: Relation) -> (Vec<(&'static str, St
         (_, Successor::Free | Successor::Rehearsed) => Harmless,
         // This primary accepts no tokens. `operator::verdict` has one that does.
         _ if param.name.starts_with("token-") => Harmless,
+        // This primary reports no such version, so its clients do not depend on one.
+        _ if param.name == "valkey-version" => Harmless,
         _ => Outcome::Compared,
     };
     (settings, outcome)

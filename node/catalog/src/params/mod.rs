@@ -70,7 +70,7 @@ pub use crate::params::password::{PasswordHash, sha256_hex};
 pub use crate::params::per_database::{ByDatabase, DATABASE_LIMITS, DATABASE_POLICIES};
 pub use crate::params::successor::Successor;
 pub use crate::params::table::{Params, TABLE};
-pub use crate::params::version::RedisVersion;
+pub use crate::params::version::{RedisVersion, ValkeyVersion};
 
 /// Offset from the client port to the default cluster bus port, as in Redis.
 pub const BUS_OFFSET: u16 = 10_000;

@@ -31,7 +31,7 @@ use crate::params::probability::Probability;
 use crate::params::security::Words;
 use crate::params::switch::YesNoOr;
 use crate::params::time_series::{CompactionPolicy, Difference, Rules};
-use crate::params::version::{DottedVersion, RedisVersion};
+use crate::params::version::{DottedVersion, OptionalVersion, RedisVersion, ValkeyVersion};
 
 const I32: i64 = i32::MAX as i64;
 const U32: i64 = u32::MAX as i64;
@@ -112,6 +112,7 @@ parameters! {
         ignore_warnings: String = "", Text::ANY, Live, Inert("the startup checks that it suppresses are not performed"), Free, "Startup warnings to ignore instead of refusing to start.";
         availability_zone: String = "", Text::ANY, Live, Works, Free, "Availability zone of this node. Raft voters are distributed across zones, then across hosts, and clients can read from their own zone. Empty means unspecified.";
         redis_version: RedisVersion = "8.10.0", DottedVersion, Startup, Works, Equal, "Redis version reported by INFO, HELLO and scripts. Clients and tools choose features by it; the available commands do not change.";
+        valkey_version: ValkeyVersion = "", OptionalVersion, Startup, Works, Includes, "Version that INFO reports as `valkey_version`, for clients and tools that look for Valkey. `no` omits the field. Empty means 9.1.0 under a program name such as `valkey-server`, and otherwise `no`.";
         extended_redis_compatibility: bool = "no", YesNo, Live, Inert("the node always identifies itself to clients as Redis"), Free, "Identify the server to clients as Redis.";
         import_mode: bool = "no", YesNo, Live, Inert("import mode is not implemented, so keys expire and are evicted as usual"), Free, "Suspend expiration and eviction while data is imported.";
         hash_seed: String = "", Text::ANY, Startup, Inert("the seed is chosen randomly at every start"), Free, "Fixed seed for hash tables. Empty uses a random seed.";

@@ -1,7 +1,8 @@
-//! The `redis-version` parameter.
+//! The `redis-version` and `valkey-version` parameters.
 
 use std::fmt;
 
+use crate::VALKEY_VERSION;
 use crate::params::ParamError;
 use crate::params::kind::{Kind, append};
 
@@ -39,6 +40,59 @@ impl Kind for DottedVersion {
 
     fn synopsis(&self) -> String {
         "major.minor.patch".into()
+    }
+}
+
+/// What INFO reports as `valkey_version`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ValkeyVersion {
+    /// The name of the program decides. This is a separate value, so that CONFIG REWRITE stores no version.
+    #[default]
+    ByProgramName,
+    Omitted,
+    Fixed(RedisVersion),
+}
+
+impl ValkeyVersion {
+    /// Returns the value of the INFO field, if there is one.
+    pub fn reported(self, has_valkey_name: bool) -> Option<String> {
+        match self {
+            ValkeyVersion::ByProgramName => has_valkey_name.then(|| VALKEY_VERSION.to_owned()),
+            ValkeyVersion::Omitted => None,
+            ValkeyVersion::Fixed(version) => Some(version.to_string()),
+        }
+    }
+}
+
+/// Parses `major.minor.patch`, `no` or an empty word.
+pub(super) struct OptionalVersion;
+
+impl Kind for OptionalVersion {
+    type Value = ValkeyVersion;
+
+    fn read(&self, words: &[&[u8]], slot: &mut ValkeyVersion) -> Result<(), ParamError> {
+        *slot = match words {
+            [b""] => ValkeyVersion::ByProgramName,
+            [word] if word.eq_ignore_ascii_case(b"no") => ValkeyVersion::Omitted,
+            _ => {
+                let mut version = RedisVersion::default();
+                DottedVersion.read(words, &mut version)?;
+                ValkeyVersion::Fixed(version)
+            }
+        };
+        Ok(())
+    }
+
+    fn print(&self, value: &ValkeyVersion, out: &mut Vec<u8>) {
+        match value {
+            ValkeyVersion::ByProgramName => {}
+            ValkeyVersion::Omitted => out.extend_from_slice(b"no"),
+            ValkeyVersion::Fixed(version) => append(out, version),
+        }
+    }
+
+    fn synopsis(&self) -> String {
+        "major.minor.patch or no".into()
     }
 }
 

@@ -21,6 +21,8 @@ pub struct Server {
     pub commit: &'static str,
     /// The `redis-version` parameter.
     pub redis_version: String,
+    /// Set if the node presents itself to tools that look for Valkey.
+    pub valkey_version: Option<String>,
     /// `standalone` or `cluster`.
     pub mode: &'static str,
     /// Whether cluster mode is enabled.
@@ -56,6 +58,7 @@ impl Server {
         Server {
             commit: node.process.commit,
             redis_version: params.redis_version.to_string(),
+            valkey_version: params.valkey_version.reported(node.process.has_valkey_name),
             mode: node.mode().name(),
             is_cluster: node.mode().is_cluster(),
             group: params
@@ -81,6 +84,9 @@ impl Server {
     /// Writes the INFO fields.
     pub fn fields(&self, out: &mut dyn Fields) {
         out.text("redis_version", &self.redis_version);
+        if let Some(version) = &self.valkey_version {
+            out.text("valkey_version", version);
+        }
         out.text("almandine_version", VERSION);
         out.text("redis_git_sha1", self.commit);
         // These fields describe a Redis build, so they hold placeholders.

@@ -234,3 +234,50 @@ fn the_quarantine_file_of_a_pipeline_over_several_slots_can_be_replayed() {
     assert_eq!(Vec::from_iter(replies.take(3)), ["OK"; 3]);
     client.check("EXISTS a b c", "3");
 }
+
+#[test]
+fn info_has_the_valkey_version() {
+    let cluster = Deployment::cluster(durable(&["--valkey-version", "9.0.0"]), 2, 0);
+    for request in ["INFO", "INFO server", "INFO all"] {
+        let info = cluster.connect().call(request);
+        assert!(info.contains("valkey_version:9.0.0"), "{info}");
+    }
+}
+
+#[test]
+fn client_filters_see_the_session_but_kill_no_client_for_being_idle_on_one_shard() {
+    let cluster = Deployment::cluster(durable(&["--cluster-databases", "4"]), 2, 0);
+    let (mut worker, mut operator) = (cluster.connect(), cluster.connect());
+    assert_eq!(worker.call("CLIENT SETNAME worker"), "OK");
+    (cluster.nodes).wait("the databases", |_| worker.call("SELECT 2") == "OK");
+    let read = format!("GET {}", cluster.tag(1));
+    cluster
+        .nodes
+        .wait("the first shard to see no requests", |_| {
+            assert_eq!(worker.call(&read), "nil");
+            let list = operator.call("CLIENT LIST DB 2 IDLE 1");
+            list.contains("name=worker")
+        });
+    let refusal = operator.call("CLIENT KILL NAME worker IDLE 1");
+    assert!(refusal.starts_with("-ERR IDLE matches"), "{refusal}");
+    assert_eq!(operator.call("CLIENT KILL NAME worker NOT-DB 2"), "0");
+    assert_eq!(operator.call("CLIENT KILL NAME worker DB 2"), "1");
+}
+
+#[test]
+fn client_kill_does_not_take_a_client_of_a_whole_database_for_one_of_database_0() {
+    let cluster = Deployment::cluster(durable(&["--cluster-databases", "4"]), 2, 0);
+    cluster.wait_until_healthy();
+    let port = cluster.nodes.address(cluster.primary(1)).port();
+    let line = format!("database whole 3 --on 127.0.0.1:{port}");
+    crate::fixture::run(port, &line).success();
+    let (mut worker, mut operator) = (cluster.connect(), cluster.connect());
+    assert_eq!(worker.call("CLIENT SETNAME worker"), "OK");
+    assert_eq!(worker.call("SELECT 3"), "OK");
+    let reply = operator.call("CLIENT KILL NAME worker DB 0");
+    assert!(
+        reply == "0" || reply.starts_with("-ERR The filters"),
+        "{reply}"
+    );
+    assert_eq!(worker.call("SET k v"), "OK");
+}

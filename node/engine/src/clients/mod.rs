@@ -118,6 +118,8 @@ pub struct Profile {
     pub directs_switchover_until_ms: i64,
     /// READONLY.
     pub is_readonly: bool,
+    /// CLIENT CAPA redirect.
+    pub follows_redirects: bool,
     /// MONITOR.
     pub is_monitor: bool,
     pub peer: Peer,

@@ -251,6 +251,7 @@ fn reset(call: &mut NodeCall<'_>) -> CommandResult {
         *profile = Profile {
             lib_name,
             lib_ver,
+            follows_redirects: call.session.follows_redirects,
             ..Profile::initial()
         };
     }

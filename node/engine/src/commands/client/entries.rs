@@ -124,7 +124,12 @@ pub(in crate::commands) const CLIENT: Command = Command {
             since: "2.4.0",
             summary: "Closes connections.",
             complexity: "O(N) where N is the number of connections",
-            args: "filter=<old-format|new-format=<[ID client-id:integer]|[TYPE client-type=<NORMAL|MASTER|SLAVE|REPLICA|PUBSUB>]|[USER username]|[ADDR addr]|[LADDR laddr]|[SKIPME skipme=<YES|NO>]|[MAXAGE maxage:integer]>...>",
+            args: "filter=<old-format|new-format=<[ID client-id:integer]|[TYPE client-type=<NORMAL|MASTER|SLAVE|REPLICA|PUBSUB>]|[USER username]|[ADDR addr]|[LADDR laddr]|[SKIPME skipme=<YES|NO>]|[MAXAGE maxage:integer]|\
+                [IDLE idle:integer]|[NAME name]|[LIB-NAME lib-name]|[LIB-VER lib-ver]|\
+                [DB db:integer]|[FLAGS flags]|[CAPA capa]|[IP ip]|\
+                [NOT-ID not-id:integer...]|[NOT-TYPE not-type=<NORMAL|MASTER|REPLICA|PUBSUB>]|[NOT-USER not-user]|[NOT-ADDR not-addr]|\
+                [NOT-LADDR not-laddr]|[NOT-NAME not-name]|[NOT-LIB-NAME not-lib-name]|[NOT-LIB-VER not-lib-ver]|\
+                [NOT-DB not-db:integer]|[NOT-FLAGS not-flags]|[NOT-CAPA not-capa]|[NOT-IP not-ip]>...>",
             notes: &[
                 ArgNote::on("filter/old-format")
                     .display("ip:port")
@@ -151,7 +156,14 @@ pub(in crate::commands) const CLIENT: Command = Command {
             since: "2.4.0",
             summary: "Lists connections.",
             complexity: "O(N) where N is the number of connections",
-            args: "[TYPE client-type=<NORMAL|MASTER|REPLICA|PUBSUB>] [ID client-id:integer...]",
+            args: "[TYPE client-type=<NORMAL|MASTER|REPLICA|PUBSUB>] [ID client-id:integer...] \
+                [USER username] [ADDR addr] [LADDR laddr] [SKIPME skipme=<YES|NO>] \
+                [MAXAGE maxage:integer] [IDLE idle:integer] [NAME name] [LIB-NAME lib-name] \
+                [LIB-VER lib-ver] [DB db:integer] [FLAGS flags] [CAPA capa] \
+                [IP ip] [NOT-ID not-id:integer...] [NOT-TYPE not-type=<NORMAL|MASTER|REPLICA|PUBSUB>] [NOT-USER not-user] \
+                [NOT-ADDR not-addr] [NOT-LADDR not-laddr] [NOT-NAME not-name] [NOT-LIB-NAME not-lib-name] \
+                [NOT-LIB-VER not-lib-ver] [NOT-DB not-db:integer] [NOT-FLAGS not-flags] [NOT-CAPA not-capa] \
+                [NOT-IP not-ip]",
             traits: Traits::KEEPS_CLIENT_CACHING,
             tips: &["nondeterministic_output"],
             notes: &[

@@ -1,87 +1,70 @@
 //! CLIENT KILL.
 
-use almandine_acl::AclSnapshot;
-use almandine_catalog::{Args, CommandError};
-use almandine_protocol::number;
+use std::sync::Arc;
+
+use almandine_catalog::CommandError;
 use almandine_storage::Databases;
 
-use super::filter::{Filter, parse_kind};
+use super::filter::Filter;
 use crate::clients::{Client, Clients};
+use crate::cluster::databases::home;
 use crate::commands::{CommandResult, NodeCall};
 use crate::registries::ClientRegistries;
 
+const IDLE_IS_UNKNOWN: CommandError = CommandError::new(
+    "ERR IDLE matches a client of the endpoint, which may be active on another shard. Set the timeout parameter instead, \
+     or add LADDR to select the clients of another port",
+);
+const STATE_IS_UNKNOWN: CommandError = CommandError::new(
+    "ERR The filters match a client of the endpoint, which may have changed its state on the shard of a whole database. \
+     Select clients by ID, ADDR, IP or NAME instead",
+);
+
 pub(in crate::commands) fn kill(call: &mut NodeCall<'_>) -> CommandResult {
     if call.args.len() == 3 {
-        let filter = Filter {
-            addr: Some(call.args.at(2).to_vec()),
-            ..Filter::default()
-        };
         // The old `CLIENT KILL addr` form does not skip the calling client.
-        if kill_matching(call, &filter, false) == 0 {
+        let clients = matching(call, &Filter::of_address(call.args.at(2)), false);
+        if clients.is_empty() {
             return Err(CommandError::new("ERR No such client"));
+        }
+        for client in &clients {
+            disconnect(call, client);
         }
         call.reply.ok();
         return Ok(());
     }
-    let (filter, skip_me) = parse_kill(call.args, &call.services.accounts().acl())?;
-    let killed = kill_matching(call, &filter, skip_me);
-    call.reply.length(killed);
+    let filter = Filter::for_kill(call)?;
+    let clients = matching(call, &filter, filter.skips_caller.unwrap_or(true));
+    if call.services.mode().is_cluster() && clients.iter().any(|client| client.is_forwarded) {
+        check_forwarded(&filter, call.dbs)?;
+    }
+    for client in &clients {
+        disconnect(call, client);
+    }
+    call.reply.length(clients.len());
     Ok(())
 }
 
-fn parse_kill(args: Args<'_>, acl: &AclSnapshot) -> Result<(Filter, bool), CommandError> {
-    let (mut filter, mut skip_me, mut i) = (Filter::default(), true, 2);
-    while i < args.len() {
-        let value = args.get(i + 1).ok_or(CommandError::SYNTAX)?;
-        if args.is(i, "id") {
-            let id = number::parse_i64(value).filter(|id| *id > 0);
-            filter.ids =
-                vec![id.ok_or(CommandError::new("ERR client-id should be greater than 0"))?];
-            filter.has_ids = true;
-        } else if args.is(i, "maxage") {
-            let age = number::parse_i64(value).ok_or(CommandError::new(
-                "ERR maxage is not an integer or out of range",
-            ))?;
-            if age <= 0 {
-                return Err(CommandError::new("ERR maxage should be greater than 0"));
-            }
-            filter.min_age_s = Some(age);
-        } else if args.is(i, "type") {
-            filter.kind = Some(parse_kind(value)?);
-        } else if args.is(i, "addr") {
-            filter.addr = Some(value.to_vec());
-        } else if args.is(i, "laddr") {
-            filter.laddr = Some(value.to_vec());
-        } else if args.is(i, "user") {
-            if acl.user(value).is_none() {
-                return Err(CommandError::quoting("ERR No such user '", value, "'"));
-            }
-            filter.user = Some(value.to_vec());
-        } else if args.is(i, "skipme") {
-            skip_me = match value {
-                yes if yes.eq_ignore_ascii_case(b"yes") => true,
-                no if no.eq_ignore_ascii_case(b"no") => false,
-                _ => return Err(CommandError::SYNTAX),
-            };
-        } else {
-            return Err(CommandError::SYNTAX);
-        }
-        i += 2;
+/// Fails if the filter may select a client of the endpoint by mistake, because a shard sees only some of its requests.
+fn check_forwarded(filter: &Filter<'_>, dbs: &Databases) -> CommandResult {
+    if filter.has_idle_time() {
+        return Err(IDLE_IS_UNKNOWN);
     }
-    Ok((filter, skip_me))
+    // From its SELECT on, a client of a whole database may send nothing to this shard.
+    let has_whole_database = (0..dbs.count()).any(|db| home(&dbs[db]).is_some());
+    if has_whole_database && filter.may_match_stale_state() {
+        return Err(STATE_IS_UNKNOWN);
+    }
+    Ok(())
 }
 
-fn kill_matching(call: &mut NodeCall<'_>, filter: &Filter, skip_me: bool) -> usize {
-    let mut killed = 0;
-    for client in call.services.clients().all() {
-        let is_me = client.id == call.session.id();
-        if (is_me && skip_me) || !filter.matches(&client, &client.profile(), call.now_ms) {
-            continue;
-        }
-        killed += 1;
-        disconnect(call, &client);
-    }
-    killed
+fn matching(call: &NodeCall<'_>, filter: &Filter<'_>, skips_caller: bool) -> Vec<Arc<Client>> {
+    let mut clients = call.services.clients().all();
+    clients.retain(|client| {
+        let is_skipped = skips_caller && client.id == call.session.id();
+        !is_skipped && filter.matches(client, &client.profile(), call.now_ms)
+    });
+    clients
 }
 
 /// Closes a connection. The calling client receives its reply first.

@@ -2,10 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use almandine_catalog::CommandError;
-use almandine_protocol::number;
-
-use super::filter::{Filter, parse_kind};
+use super::filter::Filter;
 use crate::clients::{Client, Peer, Profile};
 use crate::commands::{CommandResult, NodeCall, table};
 
@@ -18,30 +15,12 @@ pub(in crate::commands) fn info(call: &mut NodeCall<'_>) -> CommandResult {
 }
 
 pub(in crate::commands) fn list(call: &mut NodeCall<'_>) -> CommandResult {
-    let filter = match call.args.len() {
-        2 => Filter::default(),
-        4 if call.args.is(2, "type") => Filter {
-            kind: Some(parse_kind(call.args.at(3))?),
-            ..Filter::default()
-        },
-        count if count > 3 && call.args.is(2, "id") => {
-            let invalid = CommandError::new("ERR Invalid client ID");
-            let ids = call
-                .args
-                .from(3)
-                .map(|id| number::parse_i64(id).ok_or(invalid.clone()));
-            Filter {
-                ids: ids.collect::<Result<_, _>>()?,
-                has_ids: true,
-                ..Filter::default()
-            }
-        }
-        _ => return Err(CommandError::SYNTAX),
-    };
+    let filter = Filter::for_list(call)?;
     let mut text = String::new();
     for client in call.services.clients().all() {
         let profile = client.profile();
-        if filter.matches(&client, &profile, call.now_ms) {
+        let is_skipped = filter.skips_caller == Some(true) && client.id == call.session.id();
+        if !is_skipped && filter.matches(&client, &profile, call.now_ms) {
             let argv_bytes = match client.id == call.session.id() {
                 true => call.args.from(0).map(<[u8]>::len).sum(),
                 false => profile.blocked_memory,
@@ -113,7 +92,7 @@ fn escape_control(name: &[u8]) -> String {
 }
 
 /// Formats the `flags=` field; `N` means that no flag is set.
-fn flags(client: &Client, profile: &Profile) -> String {
+pub(super) fn flags(client: &Client, profile: &Profile) -> String {
     let letters = [
         (profile.is_monitor, 'O'),
         (profile.peer == Peer::Replica, 'S'),

@@ -164,6 +164,7 @@ pub(in crate::commands) fn capa(call: &mut NodeCall<'_>) -> CommandResult {
         .args
         .from(2)
         .any(|word| word.eq_ignore_ascii_case(b"redirect"));
+    call.session.client.profile().follows_redirects = call.session.follows_redirects;
     call.reply.ok();
     Ok(())
 }

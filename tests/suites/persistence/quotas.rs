@@ -56,7 +56,8 @@ impl Drop for Volume {
 }
 
 fn start_member(dir: &Directory) -> ServerProcess {
-    let args = ["--replication-group", "main", "--appendonly", "yes"];
+    // It has no AOF, with which it would reply MISCONF to the PING that awaits its restart.
+    let args = ["--replication-group", "main"];
     let builder = ServerBuilder::new(Server::Almandine).dir(dir).args(args);
     let node = builder.run().unwrap_or_else(|error| panic!("{error}"));
     run(node.address().port(), "status --wait 60").success();
@@ -85,7 +86,9 @@ fn a_member_restarts_on_a_compressing_volume_that_has_exceeded_its_quota() {
     let dir = Directory::new();
     let volume = Volume::mount(&dir);
     let mut node = start_member(&dir);
-    assert!(!node.client().line("SET k v").unwrap().is_error());
+    for request in ["SET k v", "SAVE"] {
+        assert!(!node.client().line(request).unwrap().is_error());
+    }
     node.kill();
     let filler = volume.fill();
     node.restart(&[]);

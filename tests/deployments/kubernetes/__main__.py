@@ -27,8 +27,8 @@ RELEASES: dict[str, Json] = {
     "cache": {"mode": "standalone", "config": {"maxmemory-policy": "volatile-lru"}, **cases.memory("300Mi")},
     "group": {"mode": "group", "group": {"replicas": 2}},
     "cluster": {"mode": "cluster", "cluster": {"shards": 3, "replicas": 0}},
-    "standalone-tls": {"mode": "standalone", **TLS},
-    "group-tls": {"mode": "group", "tls": {"existingSecret": TLS_SECRET, "http": True}},
+    "standalone-tls": {"mode": "standalone", "tls": {"existingSecret": TLS_SECRET, "http": True}},
+    "group-tls": {"mode": "group", **TLS},
     "cluster-tls": {"mode": "cluster", "cluster": {"shards": 1, "replicas": 2}, **TLS},
     "spread": {"mode": "group", "failureDomain": "host", "tolerations": [EVICT_SOON]},
 }
@@ -49,8 +49,8 @@ ONE_HOST: Cases = {
     "cluster": ("cluster", cases.install),
     "scale-cluster": ("cluster", cases.scale_cluster),
     "standalone-tls": ("standalone-tls", cases.install),
+    "password": ("standalone-tls", cases.keep_changed_password),
     "group-tls": ("group-tls", cases.install),
-    "password": ("group-tls", cases.keep_changed_password),
     "cluster-tls": ("cluster-tls", cases.install),
     "rolling-update": ("cluster-tls", cases.roll),
 }

@@ -107,11 +107,9 @@ def keep_changed_password(release: Release, options: Options) -> None:
     with counting(release):
         change_password(release)
         new = release.password
-        with rolling_update(release):
-            release.changed({"config": {"slowlog-max-len": 77}}).deploy()
-        with rolling_update(release):
-            release.helm("rollback", str(revision))
-            release.wait_until_ready()
+        release.changed({"config": {"slowlog-max-len": 77}}).deploy()
+        release.helm("rollback", str(revision))
+        release.wait_until_ready()
         require(release.password == new, "the rollback has replaced the password")
     reinstall(release, options)
     require(all(accepts(release, new)) and not any(accepts(release, old)), "a pod does not have the new password")

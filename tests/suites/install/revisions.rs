@@ -38,6 +38,7 @@ fn api_server_accepts_the_chart_and_unsafe_upgrades_are_refused() {
             "--install",
             "almandine",
             "--no-hooks",
+            "--set=auth.existingSecret=auth",
             &config,
             "--set",
             values,
@@ -74,13 +75,12 @@ fn api_server_accepts_the_chart_and_unsafe_upgrades_are_refused() {
 fn no_revision_replaces_a_changed_password() {
     let (chart, server) = (Chart::find(), ApiServer::start());
     // These values have no Jobs, which could not run here.
-    let deploy = |more: &str| {
+    let upgrade = |more: &str| {
         let values = format!("--set=mode=standalone,hooks.check=false{more}");
         let config = server.kubeconfig_flag();
-        chart
-            .helm(&["upgrade", "--install", "almandine", &config, &values])
-            .success();
+        chart.helm(&["upgrade", "--install", "almandine", &config, &values])
     };
+    let deploy = |more: &str| upgrade(more).success();
     let helm = |line: &str| {
         let helm = Tool::named("helm").args(line.split(' '));
         helm.args([server.kubeconfig_flag()]).run(b"").success();
@@ -109,7 +109,7 @@ fn no_revision_replaces_a_changed_password() {
     deploy(",auth.metricsPasswordKey=metrics");
     expected["metrics"] = secret()["metrics"].clone();
     assert!(expected["metrics"].is_string());
-    for revision in [1, 2, 4] {
+    for revision in ["1", "2", "4", "1 --server-side=false"] {
         helm(&format!("rollback almandine {revision}"));
         assert_eq!(secret(), expected, "revision {revision}");
     }
@@ -117,6 +117,10 @@ fn no_revision_replaces_a_changed_password() {
     helm("uninstall almandine");
     deploy("");
     assert_eq!(secret(), expected);
+
+    server.kubectl("delete secret almandine", "").success();
+    let refusal = upgrade("").err;
+    assert!(refusal.contains("which is missing"), "{refusal}");
 }
 
 /// Collects the paths at which Argo CD would find a difference between a manifest and the stored object.

@@ -1,10 +1,10 @@
 //! Generated combinations of the filters of CLIENT LIST and CLIENT KILL have the same effect as on Valkey.
 
 use almandine_storage::Rng;
-use almandine_tests::process::{Server, ServerBuilder, ServerProcess, wait_until};
+use almandine_tests::process::{Server, ServerBuilder, ServerProcess, TestNode, wait_until};
 use almandine_tests::resp::{Client, Value};
 
-use crate::fixture::TIMEOUT;
+use crate::fixture::{TIMEOUT, call, port, start_node};
 
 /// The requests that give each client its attributes. The first client sends the filters.
 const CLIENTS: [&[&str]; 7] = [
@@ -163,4 +163,21 @@ fn idle_selects_the_silent_clients_and_not_the_caller() {
         run("CLIENT KILL IDLE 1 SKIPME no"),
         "6 killed, [Some(0)] remain"
     );
+}
+
+#[test]
+fn a_replication_link_is_never_idle() {
+    let primary = start_node(&[]);
+    let replica = start_node(&["--replicaof", "127.0.0.1", &port(&primary).to_string()]);
+    let is_old = |node: &TestNode, kind: &str| {
+        let list = call(node, &["CLIENT", "LIST", "TYPE", kind, "MAXAGE", "2"]);
+        list.text().is_some_and(|it| it.contains("id="))
+    };
+    assert!(wait_until(TIMEOUT, || {
+        is_old(&primary, "replica") && is_old(&replica, "master")
+    }));
+    for (node, kind) in [(&primary, "replica"), (&replica, "master")] {
+        let killed = call(node, &["CLIENT", "KILL", "TYPE", kind, "IDLE", "1"]);
+        assert_eq!(killed.integer(), Some(0), "{kind}");
+    }
 }

@@ -170,6 +170,8 @@ impl Criterion<'_> {
             Criterion::LibVer(version) => is_set_to(&profile.lib_ver, version),
             Criterion::Db(db) => profile.db == *db,
             Criterion::MinAgeSeconds(age) => (now_ms - client.created_ms) / 1000 >= *age,
+            // A replication link has heartbeats, which `active_ms` does not record.
+            Criterion::MinIdleSeconds(_) if profile.peer != Peer::Client => false,
             Criterion::MinIdleSeconds(idle) => {
                 (now_ms - client.active_ms.load(Ordering::Relaxed)) / 1000 >= *idle
             }

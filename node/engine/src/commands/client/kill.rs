@@ -12,7 +12,7 @@ use crate::commands::{CommandResult, NodeCall};
 use crate::registries::ClientRegistries;
 
 const IDLE_IS_UNKNOWN: CommandError = CommandError::new(
-    "ERR IDLE matches a client of the endpoint, which may be active on another shard. Set the timeout parameter instead, \
+    "ERR IDLE matches a client of the endpoint, whose activity only its entry node knows. Set the timeout parameter instead, \
      or add LADDR to select the clients of another port",
 );
 const STATE_IS_UNKNOWN: CommandError = CommandError::new(
@@ -35,7 +35,7 @@ pub(in crate::commands) fn kill(call: &mut NodeCall<'_>) -> CommandResult {
     }
     let filter = Filter::for_kill(call)?;
     let clients = matching(call, &filter, filter.skips_caller.unwrap_or(true));
-    if call.services.mode().is_cluster() && clients.iter().any(|client| client.is_forwarded) {
+    if clients.iter().any(|client| client.is_forwarded) {
         check_forwarded(&filter, call.dbs)?;
     }
     for client in &clients {
@@ -45,7 +45,7 @@ pub(in crate::commands) fn kill(call: &mut NodeCall<'_>) -> CommandResult {
     Ok(())
 }
 
-/// Fails if the filter may select a client of the endpoint by mistake, because a shard sees only some of its requests.
+/// Fails if the filter may select a client of the endpoint by mistake, because a primary sees only some of its traffic.
 fn check_forwarded(filter: &Filter<'_>, dbs: &Databases) -> CommandResult {
     if filter.has_idle_time() {
         return Err(IDLE_IS_UNKNOWN);

@@ -115,6 +115,7 @@ fn run(config: StartupConfig) -> ExitCode {
         Err(error) => return fail(&startup::log_file_error(&params, &error)),
     };
     log_panics();
+    almandine_platform::process::survive_file_size_limit();
     let logs_to_terminal = log.is_on_terminal();
     let warnings = warnings.into_iter().chain(supervisor_warning);
     let warnings = warnings.chain(drop_in::warnings(&params, &users));

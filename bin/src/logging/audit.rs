@@ -1,7 +1,7 @@
 //! Writes the audit log to its file and to syslog, on a dedicated thread.
 
 use std::fs::File;
-use std::io::{self, Seek, SeekFrom, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
@@ -209,8 +209,6 @@ impl AuditFile {
             .inspect_err(|_| {
                 // Half a line would spoil the next record. The first error is the one to report.
                 let _ = self.file.set_len(before.len());
-                // An inherited descriptor may not be in append mode, and its next write would leave a hole.
-                let _ = self.file.seek(SeekFrom::End(0));
             })
     }
 

@@ -1,5 +1,6 @@
 //! Logs that go to inherited descriptors, and to journald.
 
+use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::symlink;
@@ -46,6 +47,30 @@ fn both_logs_reach_an_inherited_socket() {
             "{name}: {text}"
         );
     }
+}
+
+/// systemd opens the file of `StandardOutput=file:` at its start, and does not truncate it.
+#[test]
+fn records_are_appended_to_an_inherited_file() {
+    let dir = Directory::new();
+    fs::write(dir.path("output"), "an earlier record\n").expect("write the file");
+    let output = File::options().write(true).open(dir.path("output"));
+    let mut node = Command::new(almandine())
+        .args(["--port", "0", "--unixsocket", "socket", "--save", ""])
+        .args(["--logfile", "log", "--audit-log", "/dev/stdout"])
+        .current_dir(dir.path(""))
+        .stdin(Stdio::null())
+        .stdout(output.expect("open the file"))
+        .spawn()
+        .expect("start the node");
+    wait_for(TIMEOUT, || flush(&path(&dir, "socket")));
+    let _ = almandine_tests::sys::signal(node.id(), libc::SIGTERM);
+    node.wait().expect("an exit status");
+    let text = fs::read_to_string(dir.path("output")).expect("read the file");
+    assert!(
+        text.starts_with("an earlier record\n") && text.contains(r#""flushall""#),
+        "{text}"
+    );
 }
 
 fn flush(socket: &str) -> Option<()> {

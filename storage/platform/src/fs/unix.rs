@@ -111,13 +111,20 @@ fn duplicate_output(descriptor: RawFd) -> io::Result<File> {
     if flags == -1 || flags & libc::FD_CLOEXEC != 0 {
         return Err(io::Error::other("the descriptor was not inherited"));
     }
-    if control(libc::F_GETFL) & libc::O_ACCMODE == libc::O_RDONLY {
+    let status = control(libc::F_GETFL);
+    if status & libc::O_ACCMODE == libc::O_RDONLY {
         return Err(io::Error::other("the descriptor is not open for writing"));
     }
     let duplicate = control(libc::F_DUPFD_CLOEXEC);
     check(duplicate != -1)?;
     // SAFETY: the descriptor is new, so no other value owns it.
-    Ok(unsafe { File::from_raw_fd(duplicate) })
+    let file = unsafe { File::from_raw_fd(duplicate) };
+    if file.metadata()?.is_file() {
+        // systemd opens a file at its start, where new records would replace those of the previous run.
+        // SAFETY: the call takes no pointers.
+        check(unsafe { libc::fcntl(duplicate, libc::F_SETFL, status | libc::O_APPEND) } != -1)?;
+    }
+    Ok(file)
 }
 
 /// Creates a temporary directory that only this user can read.

@@ -16,6 +16,12 @@ pub const KILL_COMMAND: &str = "kill -9";
 /// The source of `Instant`.
 pub const MONOTONIC_CLOCK: &str = "POSIX clock_gettime";
 
+/// Makes a write beyond `ulimit -f` fail like any other. By default it kills the process.
+pub fn survive_file_size_limit() {
+    // SAFETY: the call installs no handler.
+    unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
+}
+
 impl CpuTime {
     /// Returns the CPU time of this process.
     pub fn of_process() -> CpuTime {

@@ -181,3 +181,6 @@ pub fn memory_limit() -> Option<u64> {
 pub fn host_name() -> io::Result<String> {
     std::env::var("COMPUTERNAME").map_err(io::Error::other)
 }
+
+/// Windows has no limit on the size of a process's files.
+pub fn survive_file_size_limit() {}

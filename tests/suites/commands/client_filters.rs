@@ -167,8 +167,10 @@ fn idle_selects_the_silent_clients_and_not_the_caller() {
 
 #[test]
 fn a_replication_link_is_never_idle() {
-    let primary = start_node(&[]);
-    let replica = start_node(&["--replicaof", "127.0.0.1", &port(&primary).to_string()]);
+    let mut primary = start_node(&[]);
+    let mut replica = start_node(&["--replicaof", "127.0.0.1", &port(&primary).to_string()]);
+    primary.allow_lost_links();
+    replica.allow_lost_links();
     let is_old = |node: &TestNode, kind: &str| {
         let list = call(node, &["CLIENT", "LIST", "TYPE", kind, "MAXAGE", "2"]);
         list.text().is_some_and(|it| it.contains("id="))

@@ -5,8 +5,8 @@
 //! duplicate, and a number in only one of the two keys is a partially applied script.
 //!
 //! Every second writer uses WAIT, and its confirmed writes must never be lost. The other writers may lose only the tail
-//! that the victim acknowledged from [`LAG_MAX`] before the fault. A partitioned primary may go on acknowledging writes
-//! for at most [`LEASE`]. In durable mode (synchronous replication) no acknowledged write may be lost; a write that got
+//! that the victim acknowledged from `LAG_MAX` before the fault. A partitioned primary may go on acknowledging writes
+//! for at most `LEASE`. In durable mode (synchronous replication) no acknowledged write may be lost; a write that got
 //! the UNCERTAIN error may or may not be present. Readers query every node to check that no two nodes serve a shard at
 //! once.
 //!

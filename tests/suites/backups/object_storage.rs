@@ -325,13 +325,15 @@ fn a_backup_with_server_side_encryption_has_no_clear_text_and_restores() {
     let own_key = format!("AWS_SERVER_SIDE_ENCRYPTION=sse-c AWS_SSE_CUSTOMER_KEY_BASE64={KEY}");
     // Under Object Lock, S3 asks for checksums. MinIO does not.
     let with_checksums = format!("{own_key} AWS_CHECKSUM_ALGORITHM=sha256");
-    for unused_key in [
+    for settings in [
+        "AWS_SERVER_SIDE_ENCRYPTION=sse:kms".to_owned(),
+        "AWS_SERVER_SIDE_ENCRYPTION=sse-c".to_owned(),
         format!("AWS_SSE_CUSTOMER_KEY_BASE64={KEY}"),
         format!("AWS_SERVER_SIDE_ENCRYPTION=AES256 AWS_SSE_CUSTOMER_KEY_BASE64={KEY}"),
         format!("{own_key} AWS_SSE_KMS_KEY_ID=backups"),
     ] {
-        let output = run(&source, "backup s3://bucket/refused", &unused_key);
-        let is_explained = output.err.contains("needs AWS_SERVER_SIDE_ENCRYPTION");
+        let output = run(&source, "backup s3://bucket/refused", &settings);
+        let is_explained = output.err.contains("AWS_SERVER_SIDE_ENCRYPTION");
         assert!(!output.succeeded() && is_explained, "{output:?}");
     }
     for (name, encryption, to_restore) in [

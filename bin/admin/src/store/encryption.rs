@@ -12,6 +12,7 @@ use object_store::client::{
 use object_store::{ClientOptions, HeaderMap};
 
 const KIND: &str = "AWS_SERVER_SIDE_ENCRYPTION";
+const KINDS: [&str; 4] = ["AES256", "aws:kms", "aws:kms:dsse", "sse-c"];
 const KMS_KEY: &str = "AWS_SSE_KMS_KEY_ID";
 const CUSTOMER_KEY: &str = "AWS_SSE_CUSTOMER_KEY_BASE64";
 /// The start of the names of the three headers that carry a customer's key.
@@ -21,6 +22,18 @@ const CUSTOMER_KEY_HEADERS: &str = "x-amz-server-side-encryption-customer-";
 pub(super) fn configure(mut builder: AmazonS3Builder) -> Result<AmazonS3Builder> {
     let kind = setting(&builder, KIND)?;
     let has_customer_key = setting(&builder, CUSTOMER_KEY)?.is_some();
+    if let Some(kind) = &kind {
+        // The library's own message lists values that it does not accept.
+        ensure!(
+            KINDS.contains(&kind.as_str()),
+            "{KIND} must be one of {}",
+            KINDS.join(", ")
+        );
+        ensure!(
+            kind != "sse-c" || has_customer_key,
+            "{KIND}=sse-c needs {CUSTOMER_KEY}"
+        );
+    }
     if has_customer_key {
         // It is not implied, because the earlier backups of the series could then not be read.
         ensure!(

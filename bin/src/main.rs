@@ -139,7 +139,6 @@ fn run(config: StartupConfig) -> ExitCode {
     let (level_log, signal_log) = (log.clone(), log);
     let context = ProcessContext {
         commit: env!("COMMIT"),
-        has_valkey_name: aliases::has_valkey_name(),
         config_file,
         set_log_level: Box::new(move |level| level_log.set_level(level)),
         report_stage: Box::new(move |stage| supervisor.notify(stage)),

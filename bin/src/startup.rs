@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use almandine_acl::AclSnapshot;
 use almandine_catalog::Renames;
-use almandine_catalog::params::Params;
 use almandine_catalog::params::layers::Account;
+use almandine_catalog::params::{Params, ValkeyVersion};
 use almandine_engine::commands::table;
 use almandine_engine::node::database_settings;
 use almandine_engine::process::open_files;
@@ -31,8 +31,11 @@ pub(crate) fn prepare(
     almandine_acl::file::load_at_startup(params, table::index(), accounts)
 }
 
-/// Applies the stored settings of databases, and the limit on open files. Returns a warning, if any.
+/// Applies the name of the program, the stored settings of databases, and the limit on open files. Returns a warning, if any.
 pub(crate) fn complete_params(params: &mut Params) -> Result<Option<String>, String> {
+    if params.valkey_version == ValkeyVersion::Unset && crate::aliases::has_valkey_name() {
+        params.valkey_version = ValkeyVersion::OfProgramName;
+    }
     database_settings::load(params)?;
     open_files::fit_maxclients(params)
 }

@@ -22,6 +22,15 @@ pub enum Successor {
 }
 
 impl Param {
+    /// Returns the value as it is compared with a successor's.
+    pub fn successor_text(&self, params: &Params) -> String {
+        if self.name == "valkey-version" {
+            // Clients see the reported version, whether it comes from the parameter or from the program's name.
+            return params.valkey_version.reported().unwrap_or_default();
+        }
+        String::from_utf8_lossy(&self.get(params)).into_owned()
+    }
+
     /// Returns the numbers that must be at least as large on a successor, or none if the texts are compared. Returns
     /// `None` if the value is not compared, or does not apply with these `params`.
     pub fn successor_sizes(&self, params: &Params) -> Option<Vec<u64>> {
@@ -36,7 +45,7 @@ impl Param {
             name if name.starts_with("token-") => params.accepts_tokens(),
             name => !name.starts_with("tls-") || params.tls_port != 0,
         };
-        let text = || String::from_utf8_lossy(&self.get(params)).into_owned();
+        let text = || self.successor_text(params);
         let limit = |number| if number == 0 { u64::MAX } else { number };
         Some(match self.successor {
             _ if !applies => return None,
@@ -64,7 +73,7 @@ fn numbers(text: &str) -> Vec<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::params::{Support, TABLE};
+    use crate::params::{Support, TABLE, ValkeyVersion};
 
     #[test]
     fn only_working_parameters_that_are_no_secrets_are_compared() {
@@ -80,6 +89,19 @@ mod tests {
             let is_text = matches!(param.successor, Successor::Equal | Successor::Includes);
             assert_eq!(sizes.is_empty(), is_text);
         }
+    }
+
+    #[test]
+    fn the_reported_valkey_version_is_compared() {
+        let (param, _) = Params::find(b"valkey-version").unwrap();
+        let text = |valkey_version| {
+            param.successor_text(&Params {
+                valkey_version,
+                ..Params::default()
+            })
+        };
+        assert_eq!(text(ValkeyVersion::OfProgramName), crate::VALKEY_VERSION);
+        assert_eq!(text(ValkeyVersion::Omitted), text(ValkeyVersion::Unset));
     }
 
     #[test]

@@ -46,19 +46,20 @@ impl Kind for DottedVersion {
 /// What INFO reports as `valkey_version`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ValkeyVersion {
-    /// The name of the program decides. This is a separate value, so that CONFIG REWRITE stores no version.
     #[default]
-    ByProgramName,
+    Unset,
+    /// Unset, under one of Valkey's program names. It prints as empty, so that CONFIG REWRITE stores no version.
+    OfProgramName,
     Omitted,
     Fixed(RedisVersion),
 }
 
 impl ValkeyVersion {
     /// Returns the value of the INFO field, if there is one.
-    pub fn reported(self, has_valkey_name: bool) -> Option<String> {
+    pub fn reported(self) -> Option<String> {
         match self {
-            ValkeyVersion::ByProgramName => has_valkey_name.then(|| VALKEY_VERSION.to_owned()),
-            ValkeyVersion::Omitted => None,
+            ValkeyVersion::Unset | ValkeyVersion::Omitted => None,
+            ValkeyVersion::OfProgramName => Some(VALKEY_VERSION.to_owned()),
             ValkeyVersion::Fixed(version) => Some(version.to_string()),
         }
     }
@@ -72,7 +73,7 @@ impl Kind for OptionalVersion {
 
     fn read(&self, words: &[&[u8]], slot: &mut ValkeyVersion) -> Result<(), ParamError> {
         *slot = match words {
-            [b""] => ValkeyVersion::ByProgramName,
+            [b""] => ValkeyVersion::Unset,
             [word] if word.eq_ignore_ascii_case(b"no") => ValkeyVersion::Omitted,
             _ => {
                 let mut version = RedisVersion::default();
@@ -85,7 +86,7 @@ impl Kind for OptionalVersion {
 
     fn print(&self, value: &ValkeyVersion, out: &mut Vec<u8>) {
         match value {
-            ValkeyVersion::ByProgramName => {}
+            ValkeyVersion::Unset | ValkeyVersion::OfProgramName => {}
             ValkeyVersion::Omitted => out.extend_from_slice(b"no"),
             ValkeyVersion::Fixed(version) => append(out, version),
         }

@@ -197,8 +197,6 @@ pub enum PersistenceFailure {
 pub struct ProcessContext {
     /// Eight hex digits, which are zeros if the commit is unknown.
     pub commit: &'static str,
-    /// Whether the binary was called by the name of a Valkey program.
-    pub has_valkey_name: bool,
     /// Absolute path of the config file, for CONFIG REWRITE.
     pub config_file: Option<PathBuf>,
     pub set_log_level: Box<dyn Fn(LogLevel) + Send + Sync>,
@@ -530,7 +528,6 @@ impl Default for ProcessContext {
     fn default() -> Self {
         ProcessContext {
             commit: "00000000",
-            has_valkey_name: false,
             config_file: None,
             set_log_level: Box::new(|_| {}),
             report_stage: Box::new(|_| {}),

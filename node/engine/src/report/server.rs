@@ -58,7 +58,7 @@ impl Server {
         Server {
             commit: node.process.commit,
             redis_version: params.redis_version.to_string(),
-            valkey_version: params.valkey_version.reported(node.process.has_valkey_name),
+            valkey_version: params.valkey_version.reported(),
             mode: node.mode().name(),
             is_cluster: node.mode().is_cluster(),
             group: params

@@ -28,7 +28,7 @@ pub fn configured(params: &Params) -> Capabilities {
     let parameters = TABLE.iter().filter_map(|param| {
         let parameter = Parameter {
             sizes: param.successor_sizes(params)?,
-            text: String::from_utf8_lossy(&param.get(params)).into_owned(),
+            text: param.successor_text(params),
             is_default: param.is_default(params),
             is_list: param.successor == Successor::Includes,
         };

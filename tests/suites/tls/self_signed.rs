@@ -196,8 +196,9 @@ fn one_certificate_serves_every_link_of_a_group_and_its_standby() {
         let mut nodes = plan
             .args(&Vec::from_iter(line.split_whitespace()))
             .start(count);
-        // One site ends before the other.
+        // One site ends before the other, possibly during a handshake.
         nodes.allow_warning("Cannot reach the other site");
+        nodes.allow_warning("Error accepting a client connection error=Connection reset by peer");
         nodes
     });
     group.meet(1, 0);

@@ -79,9 +79,11 @@ impl Deployment {
     /// On timeout.
     fn group() -> Deployment {
         let plan = Plan::new().mode(ClusterMode::Group);
-        let nodes = plan
+        let mut nodes = plan
             .args(&["--ack-mode", "durable", "--shards", "3"])
             .start(NODES);
+        // The comparison sets this parameter only on the primary, which the replicas log if a run lasts for 30 s.
+        nodes.allow_warning("has notify-keyspace-events '' where its primary has");
         for number in 1..NODES {
             nodes.meet(number, 0);
         }

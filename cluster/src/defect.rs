@@ -133,7 +133,7 @@ impl DefectKind {
             DefectKind::Certificate => "Replace the files and send SIGHUP; see INFO tls.",
             DefectKind::Indexes => "Wait; INFO search shows the progress.",
             DefectKind::Limits => {
-                "Give all nodes of a shard the same limits and the same tier, for example with `almandine cli --all CONFIG SET NAME VALUE`."
+                "Give all nodes of a shard the same limits, tier and value-compression, for example with `almandine cli --all CONFIG SET NAME VALUE`."
             }
             DefectKind::Users => {
                 "Compare ACL LIST and the token-* parameters on the two nodes, or share the users with CLUSTER SETTINGS."

@@ -9,8 +9,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use almandine_tests::bench::{
-    Case, Pinning, ServerSet, ServerSpec, Transport, endpoint, files, latency, long_tail, memory,
-    mixed, report, slow, throughput, tier, unpipelined, vectors,
+    Case, Pinning, ServerSet, ServerSpec, Transport, compression, endpoint, files, latency,
+    long_tail, memory, mixed, report, slow, throughput, tier, unpipelined, vectors,
 };
 use almandine_tests::flags::Flags;
 
@@ -18,7 +18,7 @@ use almandine_tests::flags::Flags;
 type Failure = String;
 
 const HELP: &str = "\
-cargo bench -p almandine-tests -- [throughput|long-tail|mixed|unpipelined|memory|latency|slow|files|full-resync|report|endpoint|vectors|tier|tls] [--server NAME=PROGRAM ARG...]... [--server-cpu 1] [--client-cpu 0] [--seed N]
+cargo bench -p almandine-tests -- [throughput|long-tail|mixed|unpipelined|memory|compression|latency|slow|files|full-resync|report|endpoint|vectors|tier|tls] [--server NAME=PROGRAM ARG...]... [--server-cpu 1] [--client-cpu 0] [--seed N]
     Without --server, runs Almandine (the program `almandine`, built automatically) and the installed reference servers.
     throughput (the default): requests/s and server CPU per request
         [--commands ping,set,get,incr,lpush,hset,zadd,mset] [--pipelines 1,16,64] [--sizes 16,1024] [--keys 1000000]
@@ -36,6 +36,8 @@ cargo bench -p almandine-tests -- [throughput|long-tail|mixed|unpipelined|memory
         [--commands ping,set,get] [--clients 1,50,500] [--transport tcp|unix] [--bytes 3] [--keys 100000]
         [--rounds 5] [--seconds 1] [--warm-up 0.2]
     memory: bytes per key [--keys 1000000]
+    compression: bytes per key, and CPU time of reads, for random values and those of [--values FILE,FILE...]
+        NUL bytes separate the values of a file. Add --server 'compressed=almandine --value-compression yes'.
     latency: percentiles at a fixed request rate: in steady state, while keys expire, and while the table grows
         [--scenarios idle,expiry,growth] [--rounds 1]; the scenario `fields` expires hash fields
         [--rate 20000] [--clients 50] [--seconds 10] [--keys 1000000] [--extra-keys 5000000]
@@ -125,6 +127,11 @@ fn run_benchmark(
             let keys = flags.value("keys", 1_000_000)?;
             flags.finish()?;
             memory::run(&specs, pinning, keys, progress)
+        }
+        "compression" => {
+            let files = flags.list("values", "")?;
+            flags.finish()?;
+            compression::run(&specs, pinning, &files, progress)
         }
         "latency" => {
             let plan = latency_plan(&mut flags)?;

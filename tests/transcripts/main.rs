@@ -65,6 +65,11 @@ fn almandine_matches_with_all_values_in_the_tier() {
     );
 }
 
+#[test]
+fn almandine_matches_with_all_values_compressed() {
+    run_on_almandine(Protocol::Resp3, &["--value-compression", "always"]);
+}
+
 /// Validates the transcripts themselves against Redis.
 #[test]
 #[ignore = "needs Redis 7"]

@@ -11,6 +11,7 @@ use almandine_catalog::params::Params;
 use almandine_engine::commands::table;
 use almandine_engine::execution::loader;
 use almandine_engine::node::Node;
+use almandine_engine::report::fields::human;
 use almandine_node::actors::config::membership::Membership;
 use almandine_storage::formats::disk;
 
@@ -215,10 +216,18 @@ pub(super) fn load(subject: &Path, node: Node) -> Result<String, String> {
         );
         warn(subject, &warning);
     }
-    Ok(match checked.keys {
+    let keys = match checked.keys {
         1 => "1 key".to_owned(),
         keys => format!("{keys} keys"),
-    })
+    };
+    if checked.compressible == 0 {
+        return Ok(keys);
+    }
+    Ok(format!(
+        "{keys} in {} of memory, or about {} with value-compression",
+        human(checked.memory),
+        human(checked.memory.saturating_sub(checked.compressible))
+    ))
 }
 
 pub(super) fn utf8(path: &Path) -> Result<String, String> {

@@ -5,8 +5,8 @@ use std::hash::Hash;
 
 use almandine_catalog::CommandError;
 use almandine_protocol::Reply;
-use almandine_storage::ValueRef;
 use almandine_storage::primitives::work::{Budget, ELEMENT, FACTOR};
+use almandine_storage::{Stored, ValueRef};
 
 use crate::{Call, CommandResult};
 
@@ -42,7 +42,11 @@ pub fn check_sources<'k>(
     }
     let (mut budget, mut seen, mut total) = (Budget::default(), HashSet::new(), 0_usize);
     for key in keys {
-        let steps = call.keys.view(key).map_or(0, &steps);
+        let steps = match call.keys.view_stored(key) {
+            Some(Stored::Warm(value)) => steps(value),
+            Some(Stored::Compressed(compressed)) => steps(compressed.expand().as_value_ref()),
+            Some(Stored::Cold(_)) | None => 0,
+        };
         total = total.saturating_add(steps);
         if seen.insert(key) {
             budget.earn(steps);

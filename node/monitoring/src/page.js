@@ -237,6 +237,7 @@ const COLUMNS = [
     { name: 'Slots', value: (it) => (it.is_primary ? it.slots : null), cell: formatCount },
     { name: 'Keys', value: (it) => it.summary?.keys?.all, cell: formatCount },
     { name: 'Memory', value: (it) => it.summary?.memory?.used, cell: memoryCell },
+    { name: 'Compression saves', value: (it) => it.summary?.memory?.saved, cell: formatBytes },
     { name: 'Tier', value: (it) => it.summary?.vitals?.tier?.usage[0], cell: tierCell },
     { name: 'Disk free', value: (it) => it.summary?.vitals?.disk?.free, cell: diskCell },
     { name: 'Disk needed', value: (it) => it.summary?.vitals?.disk?.needed, cell: formatBytes },

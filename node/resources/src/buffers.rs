@@ -15,6 +15,8 @@ pub enum Account {
     Replication,
     /// Running search queries, cursors, and indexes that are being freed. They never count toward `maxmemory`.
     Search,
+    /// The training of a compression dictionary. It never counts toward `maxmemory`.
+    Training,
 }
 
 #[repr(align(64))]
@@ -22,6 +24,7 @@ struct Total(AtomicUsize);
 
 static CLIENTS: Total = Total(AtomicUsize::new(0));
 static SEARCH: Total = Total(AtomicUsize::new(0));
+static TRAINING: Total = Total(AtomicUsize::new(0));
 static REPLICATION: Total = Total(AtomicUsize::new(0));
 
 impl Account {
@@ -35,7 +38,8 @@ impl Account {
     /// toward `maxmemory`. The total is read before and after, and the larger value is returned, so that a buffer that
     /// another thread allocates or frees meanwhile is not counted as key data.
     pub fn process_used_and_exempt() -> (usize, usize) {
-        let exempt = || Account::Replication.total() + Account::Search.total();
+        let exempt =
+            || Account::Replication.total() + Account::Search.total() + Account::Training.total();
         let before = exempt();
         (memory::used(), before.max(exempt()))
     }
@@ -46,6 +50,7 @@ impl Account {
             Account::Clients => &CLIENTS.0,
             Account::Replication => &REPLICATION.0,
             Account::Search => &SEARCH.0,
+            Account::Training => &TRAINING.0,
         }
     }
 }

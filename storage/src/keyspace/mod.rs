@@ -1,5 +1,6 @@
 //! The databases: keys with their values and TTLs, in memory or in the tier.
 
+pub mod compression;
 pub mod db;
 pub mod digest;
 pub(crate) mod entry;

@@ -171,6 +171,14 @@ impl Access {
         }
     }
 
+    /// Whether the key has not been used for ten seconds. LFU has no such clock, and takes up to two minutes.
+    pub(crate) fn is_idle(self, bits: u32) -> bool {
+        match self {
+            Access::Lru { .. } | Access::Lrm { .. } => self.idle_seconds(bits) >= 10,
+            Access::Lfu { .. } => !self.is_recent(bits),
+        }
+    }
+
     /// Whether the key was used in about the last minute.
     pub(crate) fn is_recent(self, bits: u32) -> bool {
         match self {

@@ -8,6 +8,7 @@ pub mod blob;
 pub mod compaction;
 pub(crate) mod cow_box;
 pub mod glob;
+pub(crate) mod integer;
 pub mod long_string;
 pub mod member;
 pub(crate) mod murmur;

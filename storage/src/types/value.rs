@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use crate::formats::aof::RequestBuilder;
 use crate::formats::rdb;
 use crate::formats::rdb::incremental::PartWriter;
+use crate::keyspace::compression::Compressed;
 use crate::keyspace::db::EncodeCursor;
 use crate::keyspace::tier::{Cold, PartError, PartReads};
 use crate::types::collection::{Collection, with_collections};
@@ -133,10 +134,11 @@ pub(crate) enum Shape<'a> {
     Collection(&'a dyn Collection),
 }
 
-/// The value of a key that has not been thawed.
+/// The value of a key that has not been thawed or expanded.
 #[derive(Debug, Clone, Copy)]
 pub enum Stored<'a> {
     Warm(ValueRef<'a>),
+    Compressed(Compressed<'a>),
     Cold(&'a Cold),
 }
 
@@ -144,6 +146,7 @@ impl<'a> Stored<'a> {
     pub fn kind(self) -> Kind {
         match self {
             Stored::Warm(value) => value.kind(),
+            Stored::Compressed(compressed) => compressed.kind(),
             Stored::Cold(cold) => cold.kind,
         }
     }
@@ -152,13 +155,13 @@ impl<'a> Stored<'a> {
     pub fn warm(self) -> Option<ValueRef<'a>> {
         match self {
             Stored::Warm(value) => Some(value),
-            Stored::Cold(_) => None,
+            Stored::Compressed(_) | Stored::Cold(_) => None,
         }
     }
 
     pub fn as_cold(self) -> Option<&'a Cold> {
         match self {
-            Stored::Warm(_) => None,
+            Stored::Warm(_) | Stored::Compressed(_) => None,
             Stored::Cold(cold) => Some(cold),
         }
     }

@@ -12,6 +12,7 @@
 //!   unpipelined.rs  wall-clock throughput and latency without pipelining
 //!   latency.rs      percentiles at a fixed rate: idle, during expiry, during table growth
 //!   memory.rs       bytes per key
+//!   compression.rs  bytes per key and read cost with compressed values
 //!   slow.rs         slow commands and their effect on other clients
 //!   files.rs        snapshots under load, startup from RDB and AOF, full resyncs
 //!   report/         the manual's results: replicas, latency, recovery and clusters
@@ -29,6 +30,7 @@
 
 mod case;
 mod cases;
+pub mod compression;
 pub mod endpoint;
 pub mod files;
 pub mod latency;

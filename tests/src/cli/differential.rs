@@ -10,21 +10,25 @@ use super::Failure;
 use almandine_tests::flags::Flags;
 
 pub(super) const HELP: &str = "\
-differential [--seed N] [--commands 200000] [--findings 10] [--peer PATH]... [--group] [--access | --forbidden]
+differential [--seed N] [--commands 200000] [--findings 10] [--peer PATH]... [--group | --compress] [--access | --forbidden]
     Sends random commands to Almandine and a reference server (default: redis-server) and compares their output.
     Stops after --findings differences. A --peer named almandine runs as a standalone node. The default seed is the
     current time.
     --group      runs Almandine as the primary of a replication group
+    --compress   compresses every value of Almandine after each command
     --access     compares the permissions of random ACL users
     --forbidden  checks that a restricted user cannot reach other keys; needs no peer
 ";
 
 pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &["access", "forbidden", "group"])?;
+    let mut flags = Flags::parse(args, &["access", "compress", "forbidden", "group"])?;
     let time = SystemTime::now().duration_since(UNIX_EPOCH);
-    let mode = match flags.switch("group") {
-        true => Mode::Group,
-        false => Mode::Standalone,
+    let mode = if flags.switch("group") {
+        Mode::Group
+    } else if flags.switch("compress") {
+        Mode::Compressed
+    } else {
+        Mode::Standalone
     };
     let plan = Plan {
         mode,

@@ -249,6 +249,7 @@ impl fmt::Display for Finding {
         write!(f, "{}", self.difference)?;
         let mode = match self.mode {
             Mode::Standalone => "",
+            Mode::Compressed => " --compress",
             Mode::Group => " --group",
         };
         writeln!(

@@ -14,6 +14,8 @@ const NODES: usize = 3;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     Standalone,
+    /// A standalone node that compresses every value after each command.
+    Compressed,
     /// The primary of a replication group, which replies once both replicas have each write. It executes
     /// commands on several threads.
     Group,
@@ -35,6 +37,9 @@ impl Mode {
     pub(super) fn start(self) -> Result<Deployment, StartError> {
         match self {
             Mode::Standalone => Deployment::standalone(ServerBuilder::new(Server::Almandine)),
+            Mode::Compressed => Deployment::standalone(
+                ServerBuilder::new(Server::Almandine).args(["--value-compression", "always"]),
+            ),
             Mode::Group => Ok(Deployment::group()),
         }
     }

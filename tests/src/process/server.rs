@@ -25,11 +25,12 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const START_ATTEMPTS: u32 = 5;
 
 /// Environment variables that apply to every node that tests start.
-const INHERITED_VARIABLES: [&str; 6] = [
+const INHERITED_VARIABLES: [&str; 7] = [
     "ALMANDINE_IO_URING",
     "ALMANDINE_COMMAND_THREADS",
     "ALMANDINE_TIER_DIR",
     "ALMANDINE_TIER_SPILL_ALL",
+    "ALMANDINE_VALUE_COMPRESSION",
     PLACEMENT_VARIABLE,
     "RUST_LOG",
 ];

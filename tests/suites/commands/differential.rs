@@ -89,6 +89,13 @@ fn replies_match_the_system_redis() {
 
 /// Every command runs, and no difference is allowed.
 #[test]
+fn compressed_values_match_plain_ones() {
+    let commands = COMMANDS_PER_ROUND / 2;
+    compare(Mode::Compressed, seed(), commands, &Server::Almandine);
+}
+
+/// Every command runs, and no difference is allowed.
+#[test]
 fn group_primary_matches_standalone_server() {
     compare(Mode::Group, seed(), COMMANDS_PER_ROUND, &Server::Almandine);
 }

@@ -2,6 +2,7 @@
 
 mod cold_values;
 mod compaction;
+mod compression;
 mod indexes;
 mod maxmemory;
 mod pressure;

@@ -23,6 +23,19 @@ fn a_write_that_cannot_fit_gets_a_reply() {
     assert!(second == Value::ok() || second.text().is_some_and(|text| text.starts_with("OOM")));
 }
 
+/// Small values never move, so each search of the tier is in vain. It must not start over while the write waits.
+#[test]
+fn a_large_write_beside_small_keys_waits_only_for_their_eviction() {
+    let node = start(
+        "--maxmemory 1gb --maxmemory-policy allkeys-lru --tier-dir tier --enable-debug-command yes",
+    );
+    ok(&node, "DEBUG POPULATE 500000 key 50");
+    let limit = figure(&node, "used_memory") + 6_000_000;
+    ok(&node, &format!("CONFIG SET maxmemory {limit}"));
+    ok(&node, &format!("SET report {}", "x".repeat(12_000_000)));
+    assert!(figure(&node, "evicted_keys") > 50_000);
+}
+
 #[test]
 fn the_garbage_of_a_script_is_collected_and_costs_no_keys() {
     let node = filled("allkeys-lru", 12_000, 8192);

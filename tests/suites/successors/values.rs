@@ -181,6 +181,7 @@ const CHOSEN: &[&str] = &[
     "notify-keyspace-events=",
     "redis-version=7.0.0",
     "valkey-version=9.0.0",
+    "value-compression=yes",
     "proc-title-template={title}",
     "oom-score-adj-values=1 2 3",
     "latency-tracking-info-percentiles=90",

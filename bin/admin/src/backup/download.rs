@@ -46,7 +46,7 @@ impl Download {
         let mut connection = connector.connect(address)?;
         connection.set_timeout(SILENCE_TIMEOUT)?;
         let info = connection.fields(&["INFO"])?;
-        let sizes = ["used_memory", "tier_used_bytes"]
+        let sizes = ["used_memory", "tier_used_bytes", "compression_saved_bytes"]
             .into_iter()
             .filter_map(|name| info.number(name));
         let expected_bytes = sizes.fold(0, u64::saturating_add);

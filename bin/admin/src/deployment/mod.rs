@@ -105,6 +105,10 @@ impl Node {
         )
     }
 
+    pub(crate) fn compresses_values(&self) -> bool {
+        self.get("value_compression") == Some("yes")
+    }
+
     /// Returns the bytes that memory and the tier can hold, if there is a limit.
     pub(crate) fn capacity(&self) -> Option<u64> {
         let memory = self.number("maxmemory").filter(|limit| *limit > 0)?;

@@ -64,7 +64,7 @@ pub(super) fn check_capacity(
     let usages = usages.transpose()?.unwrap_or_default();
     let mut warnings = Vec::new();
     for primary in target.primaries() {
-        let needed = inventory.bytes_in(&primary.slots, homes);
+        let needed = inventory.bytes_on(primary, homes);
         let Some(limit) = primary.capacity().filter(|_| needed > 0) else {
             continue;
         };

@@ -1,5 +1,6 @@
 //! Reads all files before the first write, to find whatever would stop a restore halfway.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap};
 use std::time::SystemTime;
 
@@ -7,6 +8,7 @@ use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::topology::Homes;
 use almandine_storage::ValueRef;
 use almandine_storage::formats::rdb::{self, Compression, Entry, Item};
+use almandine_storage::keyspace::compression::Estimate;
 use anyhow::{Result, bail};
 use sha2::{Digest, Sha256};
 
@@ -14,6 +16,7 @@ use super::code::Code;
 use super::indexes::Indexes;
 use super::requests::job_for;
 use super::source::Source;
+use crate::deployment::Node;
 use crate::loader::Limits;
 use crate::output;
 
@@ -49,6 +52,9 @@ pub(super) struct Database {
     slot_bytes: BTreeMap<Slot, u64>,
     /// What they count toward the limit of a database, likewise.
     slot_memory: BTreeMap<Slot, u64>,
+    estimate: Estimate,
+    /// The share of their memory that remains after compression. Finding it takes a training.
+    compressed_share: OnceCell<f64>,
     /// The first time series with a rule that leads to another slot.
     cross_slot_source: Option<Vec<u8>>,
 }
@@ -58,11 +64,23 @@ impl Database {
         self.slot_bytes.values().sum()
     }
 
-    /// Returns the memory that the keys with these slots take.
-    pub(super) fn memory_in(&self, slots: &SlotSet) -> u64 {
-        let parts = self.slot_memory.iter().filter(|it| slots.contains(*it.0));
-        parts.map(|it| it.1).sum()
+    /// Returns the memory that the keys with these slots take on `primary`.
+    pub(super) fn memory_in(&self, slots: &SlotSet, primary: &Node) -> u64 {
+        let plain = sum_in(&self.slot_memory, slots);
+        if !primary.compresses_values() {
+            return plain;
+        }
+        let share = self.compressed_share.get_or_init(|| {
+            let all = sum_in(&self.slot_memory, &SlotSet::full());
+            all.saturating_sub(self.estimate.saved_bytes()) as f64 / all.max(1) as f64
+        });
+        (plain as f64 * share) as u64
     }
+}
+
+fn sum_in(sizes: &BTreeMap<Slot, u64>, slots: &SlotSet) -> u64 {
+    let parts = sizes.iter().filter(|(slot, _)| slots.contains(**slot));
+    parts.map(|(_, size)| size).sum()
 }
 
 impl Inventory {
@@ -135,13 +153,23 @@ impl Inventory {
         Ok(inventory)
     }
 
-    /// Returns the bytes that `slots` receive in a target with these whole databases.
-    pub(super) fn bytes_in(&self, slots: &SlotSet, homes: &Homes) -> u64 {
-        let parts = self.databases.iter().flat_map(|(&db, it)| {
-            let parts = it.slot_bytes.iter();
-            parts.filter(move |part| slots.contains(homes.get(db).unwrap_or(*part.0)))
-        });
-        parts.map(|it| it.1).sum()
+    /// Returns the bytes that `primary` needs at least, in a target with these whole databases.
+    pub(super) fn bytes_on(&self, primary: &Node, homes: &Homes) -> u64 {
+        let (mut total, all_slots) = (0, SlotSet::full());
+        for (&db, database) in &self.databases {
+            let slots = match homes.get(db) {
+                Some(home) if primary.slots.contains(home) => &all_slots,
+                Some(_) => continue,
+                None => &primary.slots,
+            };
+            let serialized = sum_in(&database.slot_bytes, slots);
+            total += if primary.compresses_values() {
+                serialized.min(database.memory_in(slots, primary))
+            } else {
+                serialized
+            };
+        }
+        total
     }
 
     pub(super) fn warn_of_cross_slot_rules(&mut self, homes: &Homes) {
@@ -173,6 +201,7 @@ impl Inventory {
         {
             database.cross_slot_source = Some(entry.key.to_vec());
         }
+        database.estimate.add(entry.value.as_value_ref());
         let mut payload = Vec::new();
         rdb::dump(entry.value.as_value_ref(), Compression::None, &mut payload);
         self.live += 1;

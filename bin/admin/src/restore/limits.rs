@@ -38,8 +38,13 @@ pub(super) fn check_database_limits(
         };
         for primary in target.primaries() {
             let needed = match homes.get(db) {
-                Some(_) => share(database.memory_in(&SlotSet::full()), db, homes, primary),
-                None => database.memory_in(&primary.slots),
+                Some(_) => share(
+                    database.memory_in(&SlotSet::full(), primary),
+                    db,
+                    homes,
+                    primary,
+                ),
+                None => database.memory_in(&primary.slots, primary),
             };
             let limit = share(limit, db, homes, primary);
             if needed <= limit / 100 * FITTING_PERCENT {

@@ -1,6 +1,7 @@
 //! Enumerated parameter values.
 
 use almandine_storage::Tracking;
+use almandine_storage::keyspace::compression::Compression;
 
 use crate::params::kind::Keywords;
 
@@ -124,6 +125,14 @@ impl Keywords for LogFormat {
         ("json", LogFormat::Json),
         ("logfmt", LogFormat::Logfmt),
         ("legacy", LogFormat::Text),
+    ];
+}
+
+impl Keywords for Compression {
+    const KEYWORDS: &'static [(&'static str, Self)] = &[
+        ("no", Compression::Off),
+        ("yes", Compression::On),
+        ("always", Compression::Always),
     ];
 }
 

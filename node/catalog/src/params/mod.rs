@@ -376,6 +376,22 @@ impl Params {
         dbs.set_tracking(|db| Some(self.policy_of(db).tracking()).filter(|it| *it != common));
     }
 
+    /// Whether `value-compression` is `always`.
+    pub fn compresses_all_values(&self) -> bool {
+        self.value_compression == almandine_storage::keyspace::compression::Compression::Always
+    }
+
+    /// Whether a setting for tests compresses or spills the values after each command.
+    pub fn encodes_all_values(&self) -> bool {
+        self.compresses_all_values() || self.tier_spill_all
+    }
+
+    /// Whether the node can free memory for a write, by evicting, spilling or compressing.
+    pub fn can_make_room(&self) -> bool {
+        let compresses = self.value_compression != Default::default();
+        self.allows_eviction() || self.has_tier() || compresses
+    }
+
     /// Returns the compression selected by `rdbcompression`.
     pub fn rdb_compression(&self) -> Compression {
         match self.rdbcompression {

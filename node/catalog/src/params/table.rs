@@ -9,6 +9,8 @@
 use almandine_storage::types::time_series::DuplicatePolicy;
 
 use crate::events::Class;
+use almandine_storage::keyspace::compression::Compression;
+
 use crate::params::Successor::{AtLeast, Enabled, Equal, Free, Includes, Limit, Ranked, Rehearsed};
 use crate::params::Support;
 use crate::params::Support::{Inert, Refused, Works};
@@ -171,6 +173,7 @@ parameters! {
         maxmemory_policy: Policy = "noeviction", OneOf::ANY, Live, Works, Equal, "Eviction policy when `maxmemory` is reached. `volatile-*` policies evict only keys with a TTL; `noeviction` rejects writes that need memory.";
         database_maxmemory: ByDatabase<u64> = "", PerDatabase(Int::memory()), Live, Works, Equal, "Memory limits of single databases, such as `2 100mb 3 1gb`. A database at its limit evicts its own keys or rejects writes, as its policy says.";
         database_maxmemory_policy: ByDatabase<Policy> = "", PerDatabase(OneOf::ANY), Live, Works, Equal, "Eviction policies of single databases, such as `1 noeviction 2 allkeys-lru`. The other databases follow `maxmemory-policy`.";
+        value_compression: Compression = "no", OneOf::ANY, Live, Works, Rehearsed, "Compress idle strings, small hashes and JSON documents in memory, with a dictionary that the node trains on its data. `always` is for tests: it compresses every value after each command, even if that saves nothing.";
         tier_dir: String = "", Text::ANY, Startup, Works, Rehearsed, "Directory on a local SSD to which the coldest values move above `maxmemory`. A relative path starts at `dir`. If empty, all values stay in memory.";
         tier_size: u64 = "0", Int::memory(), Startup, Works, Rehearsed, "Maximum size in bytes of the file in `tier-dir`, of which values can fill two thirds. At least 64mb; 0 means half of the space that is free at startup or taken by the node's data files.";
         tier_spill_all: bool = "no", YesNo, Live, Works, Free, "For tests: after each command, write every value that can move to the tier, whatever its size.";

@@ -4,10 +4,13 @@ use std::borrow::Cow;
 
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
-use almandine_storage::primitives::bits::{Operation, combine};
-use almandine_storage::{Kind, StrRef, Value, ValueRef};
+use almandine_storage::primitives::bits::{Operation, combine, condense};
+use almandine_storage::{Db, Kind, Stored, StrRef, Value, ValueRef};
 
 use crate::{Call, CommandResult, work};
+
+/// The most compressed sources that are expanded at a time. All of them together could exceed the memory.
+const EXPANDED_MAX: usize = 64;
 
 pub(super) const OPERATIONS: [(&str, Operation); 8] = [
     ("AND", Operation::And),
@@ -46,14 +49,7 @@ pub(super) fn bitop(call: &mut Call<'_>) -> CommandResult {
     for key in args.from(3) {
         db.string(key)?;
     }
-    let sources: Vec<Cow<'_, [u8]>> = args
-        .from(3)
-        .map(|key| match db.view(key).and_then(ValueRef::as_string) {
-            Some(StrRef::Bytes(bytes)) => Cow::Borrowed(bytes),
-            Some(number) => Cow::Owned(number.to_vec()),
-            _ => Cow::default(),
-        })
-        .collect();
+    let sources = collect_sources(db, args.from(3), operation);
     let result = combine(operation, &sources);
     let len = result.len();
     // Operations added in Redis 8.2 are propagated as their result, so that older servers can apply them.
@@ -77,6 +73,40 @@ pub(super) fn bitop(call: &mut Call<'_>) -> CommandResult {
     }
     call.reply.length(len);
     Ok(())
+}
+
+/// Returns strings for which `operation` has the same result as for the values of `keys`.
+fn collect_sources<'d, 'k>(
+    db: &'d Db,
+    keys: impl Iterator<Item = &'k [u8]>,
+    operation: Operation,
+) -> Vec<Cow<'d, [u8]>> {
+    let mut sources = Vec::new();
+    let mut expanded = 0;
+    for key in keys {
+        match db.view_stored(key) {
+            Some(Stored::Warm(value)) => sources.push(bytes_of(value)),
+            Some(Stored::Compressed(compressed)) => {
+                let bytes = bytes_of(compressed.expand().as_value_ref()).into_owned();
+                sources.push(Cow::Owned(bytes));
+                expanded += 1;
+            }
+            Some(Stored::Cold(_)) | None => sources.push(Cow::default()),
+        }
+        if expanded == EXPANDED_MAX {
+            condense(operation, &mut sources);
+            expanded = 0;
+        }
+    }
+    sources
+}
+
+fn bytes_of(value: ValueRef<'_>) -> Cow<'_, [u8]> {
+    match value.as_string() {
+        Some(StrRef::Bytes(bytes)) => Cow::Borrowed(bytes),
+        Some(number) => Cow::Owned(number.to_vec()),
+        None => Cow::default(),
+    }
 }
 
 fn predates_redis_8_2(operation: Operation) -> bool {

@@ -27,7 +27,8 @@ fn get(call: &mut Call<'_>) -> CommandResult {
         None => None,
         Some(Stored::Warm(ValueRef::String(string))) => Some(string),
         Some(Stored::Warm(other)) => Some(other.as_string().ok_or(WrongType)?),
-        Some(Stored::Cold(_)) => return Err(call.parts.decline().into()),
+        // The lookup expands a compressed value.
+        Some(Stored::Cold(_) | Stored::Compressed(_)) => return Err(call.parts.decline().into()),
     };
     match string {
         None => call.reply.null(),

@@ -200,7 +200,7 @@ restrictions! {
     SerialReplies { session: |it| it.tracking != TrackingMode::Off || it.replies != ReplyMode::On || it.large_request.is_some() }
     SerialSession { session: |it| it.is_asking || it.no_touch || it.shows_multi || it.closing }
     AuditedData { node: |core| core.node.audit.policy.records_data() }
-    SpillAll { node: |core| core.params.tier_spill_all }
+    EncodesAllValues { node: |core| core.encodes_all_values }
     ColdReads { session: |it| !it.cold_reads.is_empty() || it.parts.is_used() }
     // A round cannot stop a batch to send its replies.
     OutputLimit { node: |core| core.params.client_output_buffer_limit.normal.hard > 0 }

@@ -21,6 +21,7 @@ use super::Keyspace;
 use super::client_eviction::charge_receivers;
 use super::command_feeds::{self};
 use super::compound::SuspendedExecution;
+use super::compression::{self, Compression};
 use super::consistency::{Consistency, record_loaded_writes};
 use super::forwarded::Forwarding;
 use super::journal_writer::JournalWriter;
@@ -28,6 +29,7 @@ use super::keyspace::{KeyRequest, replace_reply};
 use super::own_writes::permit_for_buffer;
 use super::snapshot::Snapshot;
 use super::tier::pressure::TierPressure;
+use super::tier::spilling;
 use crate::clients::session::{Session, TrackingMode};
 use crate::cluster::ClusterState;
 use crate::commands::{Command, CommandResult, NodeCall, Run, Services, table, unreadable};
@@ -47,6 +49,7 @@ pub struct Core {
     pub(super) snapshot: Option<Snapshot>,
     scheduler: Scheduler,
     pub(super) tier: TierPressure,
+    pub(super) compression: Compression,
     pub(super) writer: JournalWriter,
     pub(super) forwarding: Forwarding,
     pub(super) suspended: Option<Box<SuspendedExecution>>,
@@ -58,6 +61,8 @@ pub struct Core {
     pub(super) role: RoleState,
     pub(super) consistency: Consistency,
     has_tier: bool,
+    /// Whether a setting for tests compresses or spills values after each command.
+    pub(super) encodes_all_values: bool,
 
     // Lent to node commands.
     pub(super) registries: ClientRegistries,
@@ -116,7 +121,9 @@ impl Core {
             role: RoleState::default(),
             consistency: Consistency::default(),
             has_tier: node.tier.is_some(),
+            encodes_all_values: params.encodes_all_values(),
             tier: TierPressure::default(),
+            compression: Compression::default(),
             registries: ClientRegistries::with_subscriptions(pubsub),
             scripting: Scripting::new(params.redis_version),
             stats: Stats::new(&params, table::index()),
@@ -278,6 +285,23 @@ impl Core {
     #[inline]
     pub(super) fn has_tier(&self) -> bool {
         self.has_tier
+    }
+
+    pub(super) fn configure_storage_of_values(&mut self) {
+        self.encodes_all_values = self.params.encodes_all_values();
+        let setting = self.params.value_compression;
+        self.keyspace.dbs.set_compression(setting);
+    }
+
+    /// Implements `value-compression always` and `tier-spill-all`, after a command.
+    #[cold]
+    pub(super) fn encode_all_values(&mut self, db: usize, command: &Command, args: Args<'_>) {
+        if self.params.compresses_all_values() {
+            compression::compress_all(self, db, command, args);
+        }
+        if self.params.tier_spill_all {
+            spilling::spill_all(self, db, command, args);
+        }
     }
 
     /// Passes a command's changes, including lazily expired keys, to the write buffer and the observers.

@@ -1,12 +1,13 @@
-//! Enforces `database-maxmemory`: a database above its limit evicts its own keys, or refuses to grow.
+//! Enforces `database-maxmemory`: a database above its limit compresses or evicts its own keys, or refuses to grow.
 
 use almandine_cluster::slot::SLOTS;
+use almandine_storage::keyspace::compression::Swept;
 
-use super::Core;
 use super::admission::{Restrictions, Row};
-use super::eviction::{EvictionProgress, evict_key, growth_estimate};
+use super::eviction::{EvictionProgress, Step, TOLERANCE_DIVISOR, evict_key, growth_estimate};
 use super::own_writes::Writer;
 use super::victim_pool::{Eligible, Scope};
+use super::{Core, compression};
 use crate::process::scheduler::{Priority, Work};
 
 /// A refused request and a tick count as a change of this many bytes, so that the gauge soon notices removed elements.
@@ -52,24 +53,40 @@ pub(super) fn make_room(
     }
     let tolerated = keys.excess().saturating_sub(growth);
     loop {
-        match evict_one(core, db, tolerated) {
+        match free_one(core, db, tolerated).for_request() {
             EvictionProgress::InProgress => {}
             EvictionProgress::Exhausted => {
                 core.keyspace.dbs[db].charge(REVIEW_BYTES);
-                return evict_one(core, db, tolerated);
+                return free_one(core, db, tolerated).for_request();
             }
             progress => return progress,
         }
     }
 }
 
-fn evict_one(core: &mut Core, db: usize, tolerated: usize) -> EvictionProgress {
+/// Whether a write must wait, because `db` is too far above its limit while compression has yet to free memory.
+pub(super) fn awaits_compression(core: &mut Core, db: usize) -> bool {
+    let dbs = &mut core.keyspace.dbs;
+    let tolerated = dbs[db].limit().unwrap_or(0) / TOLERANCE_DIVISOR;
+    dbs.compresses() && dbs[db].excess() > tolerated
+}
+
+fn free_one(core: &mut Core, db: usize, tolerated: usize) -> Step {
     // A replica applies the evictions of its primary, and a replay those of its recording.
     let is_enforced =
         core.is_serving() && !core.role.is_replica() && !core.registries.restore.locks(db);
     if !is_enforced || core.keyspace.dbs[db].excess() <= tolerated {
-        return EvictionProgress::WithinLimit;
+        return Step::Done(EvictionProgress::WithinLimit);
     }
+    match compression::make_room(core, Some(db)) {
+        Swept::Saved => Step::Done(EvictionProgress::InProgress),
+        Swept::Searching => Step::Searching,
+        Swept::AwaitsTraining => Step::Done(EvictionProgress::Waiting),
+        Swept::Finished => Step::Done(evict_one(core, db)),
+    }
+}
+
+fn evict_one(core: &mut Core, db: usize) -> EvictionProgress {
     let stopping = Restrictions::of_writer(Writer::Eviction, core);
     if stopping.contains(Row::Pause) || stopping.contains(Row::SuspendedScript) {
         return EvictionProgress::Waiting;
@@ -112,8 +129,9 @@ impl Enforcer {
         let slice = core.start_slice(Work::Eviction, Priority::Normal);
         let mut db = 0;
         while db < core.keyspace.dbs.count() && !core.is_over(&slice) {
-            if evict_one(core, db, 0) != EvictionProgress::InProgress {
-                db += 1;
+            match free_one(core, db, 0) {
+                Step::Done(EvictionProgress::InProgress) | Step::Searching => {}
+                Step::Done(_) => db += 1,
             }
         }
         self.is_evicting = db < core.keyspace.dbs.count();

@@ -24,7 +24,6 @@ use super::reply_overflow::check_reply;
 use super::requests::{Progress, Requests, Stop};
 use super::routing::{refresh_subscription_count, should_await_role};
 use super::script_journal::journal_scripts;
-use super::tier::spilling;
 use super::{Core, Engine, cross_protocol, forwarded};
 use crate::clients::reply_limit::{ReplyLimit, client_memory_limit};
 use crate::clients::session::{Queued, ReplyMode, Session};
@@ -275,8 +274,8 @@ impl Engine {
             let stage = stop.map_or(Stage::Replied(&out[start..]), |_| Stage::Blocked);
             audit::report(&self.core, (id, args), session, Context::TopLevel, stage);
         }
-        if self.core.has_tier() && self.core.params.tier_spill_all {
-            spilling::spill_all(&mut self.core, session.db, command, args);
+        if self.core.encodes_all_values {
+            self.core.encode_all_values(session.db, command, args);
         }
         if !matches!(command.run, Run::Keyspace(_)) {
             self.refresh_rules(session);

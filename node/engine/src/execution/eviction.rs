@@ -1,4 +1,4 @@
-//! Evicts keys to enforce `maxmemory`.
+//! Evicts keys to enforce `maxmemory`, once compression and the tier can free no more.
 //!
 //! - A command that may allocate first evicts about as much as it adds, so it never increases the excess.
 //! - `ShardActor` evicts in time slices between requests until no excess is left, for example after CONFIG SET or large
@@ -11,13 +11,14 @@
 use almandine_catalog::params::{Params, Policy};
 use almandine_datatypes::changes::WriteBuffer;
 use almandine_resources::memory;
+use almandine_storage::keyspace::compression::Swept;
 
-use super::Core;
 use super::admission::{Restrictions, Row};
 use super::client_eviction::client_excess;
 use super::own_writes::Writer;
 use super::tier::spilling;
 use super::victim_pool::{Eligible, Scope, all_evictable_keys, policies_in_turn};
+use super::{Core, compression};
 use crate::process::scheduler::{Priority, Work};
 use crate::stats::latency;
 
@@ -80,6 +81,23 @@ pub enum EvictionProgress {
     Exhausted,
 }
 
+/// The result of one attempt to free memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    Done(EvictionProgress),
+    /// It has looked at some keys in vain, and can go on at once. A request does not, because that can take long.
+    Searching,
+}
+
+impl Step {
+    pub(super) fn for_request(self) -> EvictionProgress {
+        match self {
+            Step::Done(progress) => progress,
+            Step::Searching => EvictionProgress::Waiting,
+        }
+    }
+}
+
 /// A key to evict, or why there is none.
 enum Choice {
     Key(usize, Vec<u8>),
@@ -100,7 +118,7 @@ impl Eviction {
         core.stats
             .record_over_limit(excess > 0, core.keyspace.now_ms);
         let is_large = excess > core.params.maxmemory as usize / BACKGROUND_DIVISOR;
-        self.needs_background |= is_large && core.params.allows_eviction();
+        self.needs_background |= is_large && core.params.can_make_room();
         if core.has_tier() {
             let limit = core.params.maxmemory as usize;
             let overshoot = if enforces_maxmemory(core) {
@@ -134,7 +152,8 @@ impl Eviction {
         }
         let max_bytes = growth_estimate(bytes()).min(PER_REQUEST_MAX_BYTES) as isize;
         let start = memory::used_by_thread();
-        let mut progress = self.evict(core, 0, |_| start - memory::used_by_thread() < max_bytes);
+        let should_continue = |_: &Core| start - memory::used_by_thread() < max_bytes;
+        let mut progress = self.evict(core, 0, EvictionProgress::Waiting, should_continue);
         if progress == EvictionProgress::Exhausted && tolerates_blessed_excess(core) {
             progress = EvictionProgress::WithinLimit;
         }
@@ -151,21 +170,27 @@ impl Eviction {
             return EvictionProgress::Waiting;
         }
         let slice = core.start_slice(Work::Eviction, Priority::High);
-        let progress = self.evict(core, bytes, |core| core.stats.now() < slice.deadline);
+        let should_continue = |core: &Core| core.stats.now() < slice.deadline;
+        let progress = self.evict(core, bytes, EvictionProgress::InProgress, should_continue);
         core.end_slice(&slice, progress == EvictionProgress::InProgress);
         progress
     }
 
-    /// Evicts until `bytes` more fit or `should_continue` returns false.
+    /// Evicts until `bytes` more fit or `should_continue` returns false. A search counts as `while_searching`.
     fn evict(
         &mut self,
         core: &mut Core,
         bytes: usize,
+        while_searching: EvictionProgress,
         should_continue: impl Fn(&Core) -> bool,
     ) -> EvictionProgress {
         let started = core.stats.start_latency_event();
         let progress = loop {
-            let progress = self.evict_one(core, bytes);
+            let progress = match shrink_values(core, bytes) {
+                Some(Step::Done(progress)) => progress,
+                Some(Step::Searching) => while_searching,
+                None => self.evict_one(core, bytes),
+            };
             if progress != EvictionProgress::InProgress || !should_continue(core) {
                 break progress;
             }
@@ -176,9 +201,6 @@ impl Eviction {
     }
 
     fn evict_one(&mut self, core: &mut Core, bytes: usize) -> EvictionProgress {
-        if let Some(progress) = spilling::make_room(core, bytes) {
-            return progress;
-        }
         if excess_with(core, bytes) == 0 {
             return EvictionProgress::WithinLimit;
         }
@@ -219,6 +241,37 @@ impl Eviction {
             }
         }
     }
+}
+
+/// Tries to compress or spill a value if `bytes` more do not fit. Returns `None` if only eviction can help.
+fn shrink_values(core: &mut Core, bytes: usize) -> Option<Step> {
+    if core.keyspace.dbs.compresses() && overshoot(core, bytes) > 0 {
+        match compression::make_room(core, None) {
+            Swept::Saved => return Some(Step::Done(EvictionProgress::InProgress)),
+            Swept::Searching => return Some(Step::Searching),
+            Swept::AwaitsTraining => return Some(Step::Done(EvictionProgress::Waiting)),
+            Swept::Finished => {}
+        }
+    }
+    spilling::spill_one(core, bytes)
+}
+
+/// Compresses and spills for one time slice, until `bytes` more fit. Unlike eviction, it gives up when that frees no more.
+pub(super) fn shrink_values_for(core: &mut Core, bytes: usize) -> EvictionProgress {
+    let slice = core.start_slice(Work::Eviction, Priority::High);
+    let progress = loop {
+        let progress = match shrink_values(core, bytes) {
+            Some(Step::Done(progress)) => progress,
+            Some(Step::Searching) => EvictionProgress::InProgress,
+            None if overshoot(core, bytes) == 0 => EvictionProgress::WithinLimit,
+            None => EvictionProgress::Exhausted,
+        };
+        if progress != EvictionProgress::InProgress || core.is_over(&slice) {
+            break progress;
+        }
+    };
+    core.end_slice(&slice, progress == EvictionProgress::InProgress);
+    progress
 }
 
 pub(super) fn evict_key(core: &mut Core, db: usize, key: &[u8]) {

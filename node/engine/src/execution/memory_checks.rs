@@ -2,7 +2,7 @@
 
 use almandine_catalog::{CommandError, Flags};
 
-use super::admission::{Request, Verdict};
+use super::admission::{Refusal, Request, Verdict};
 use super::eviction::EvictionProgress;
 use super::{Engine, database_limits};
 use crate::commands::table;
@@ -39,6 +39,11 @@ pub(super) fn check_database_memory(it: &mut Request<'_>) -> Verdict {
     let progress = database_limits::make_room(&mut it.engine.core, db, bytes);
     if progress == EvictionProgress::Exhausted && !is_spared_oom(it) {
         return Err(database_is_full(db).into());
+    }
+    if progress == EvictionProgress::Waiting
+        && database_limits::awaits_compression(&mut it.engine.core, db)
+    {
+        return Err(Refusal::Wait);
     }
     Ok(())
 }

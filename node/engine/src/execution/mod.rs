@@ -19,6 +19,7 @@ mod command_feeds;
 mod compaction;
 mod comparison;
 mod compound;
+mod compression;
 mod consistency;
 mod core;
 mod cross_protocol;
@@ -180,6 +181,7 @@ impl Engine {
             core.keyspace.thresholds = core.params.thresholds();
             core.stats.configure(&core.params);
             core.configure_databases();
+            core.configure_storage_of_values();
         }
         let (node, params, keyspace) = (&core.node, &core.params, &mut core.keyspace);
         let role = RoleState::read(node, params, &core.cluster, now);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::blocked_clients::finish_wait;
 use super::eviction::{cannot_evict, is_out_of_memory};
 use super::script_journal::journal_scripts;
-use super::{Core, Engine};
+use super::{Core, Engine, compression};
 use crate::node::effects::{Effect, PersistenceRequest};
 use crate::process::scheduler::{Priority, Work};
 
@@ -60,6 +60,7 @@ impl Engine {
         }
         self.expiry.start_expiry_cycle(&mut self.core);
         self.compaction.tick(&mut self.core);
+        compression::tick(&mut self.core, self.slot_transfers.is_importing());
         let has_limits = !self.core.params.database_maxmemory.is_empty();
         let sizes = &mut self.core.stats.sizes;
         sizes.tick(&mut self.core.keyspace.dbs, has_limits);
@@ -108,6 +109,7 @@ impl Engine {
             && !self.core.has_suspended_script()
             && (self.expiry.is_expiring()
                 || self.compaction.is_running()
+                || self.core.compression.is_running()
                 || self.database_limits.is_evicting
                 || (self.slot_transfers.is_trimming(&self.core) && !self.site.is_marker_due)
                 || !self.core.registries.vector_searches.is_empty())
@@ -126,6 +128,7 @@ impl Engine {
             self.slot_transfers.delete_unowned_keys(&mut self.core);
         }
         self.compaction.compact_slice(&mut self.core);
+        compression::sweep_slice(&mut self.core);
         self.database_limits.evict_slice(&mut self.core);
     }
 
@@ -134,6 +137,7 @@ impl Engine {
         self.core.has_suspended_script()
             || !self.core.registries.blocked.is_empty()
             || self.core.keyspace.dbs.is_cleaning()
+            || self.core.compression.is_training()
             || !self.core.registries.search.jobs.is_empty()
             || !self.slot_transfers.is_idle()
             || self.core.stats.is_scanning()

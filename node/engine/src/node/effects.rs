@@ -14,6 +14,7 @@ use std::sync::{Arc, OnceLock, Weak, mpsc};
 use almandine_catalog::params::{Params, ShutdownOptions};
 use almandine_cluster::frame::Publish;
 pub use almandine_cluster::switchover_offer::SwitchoverRequest;
+use almandine_storage::keyspace::compression::{Trained, Training};
 use almandine_token::Check;
 
 use super::lazyfree::LazyfreeWorker;
@@ -35,6 +36,8 @@ pub enum Effect {
     FlushDone { client: u64 },
     /// Start the lazy-free thread for this queue.
     StartLazyfree(LazyfreeWorker),
+    /// Train a compression dictionary on another thread.
+    TrainDictionary(Box<DictionaryRequest>),
     /// CONFIG SET has published new values of these parameters.
     ParametersChanged(Vec<String>),
     /// Move the client ports to other addresses.
@@ -126,6 +129,21 @@ pub struct Rebind {
     pub after: Box<Params>,
     /// Receives whether the node now listens as in `after`.
     pub result: mpsc::Sender<bool>,
+}
+
+/// The training of a dictionary. The command thread polls for the result.
+#[derive(Debug)]
+pub struct DictionaryRequest {
+    pub(crate) training: Training,
+    pub(crate) result: mpsc::Sender<Trained>,
+}
+
+impl DictionaryRequest {
+    /// Blocks for up to a second.
+    pub fn run(self) {
+        // The node has stopped if this fails.
+        let _ = self.result.send(self.training.run());
+    }
 }
 
 /// A graceful shutdown request, from a signal or SHUTDOWN.

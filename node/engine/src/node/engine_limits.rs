@@ -11,4 +11,6 @@ pub(crate) struct EngineLimits {
     pub(crate) is_restoring: AtomicBool,
     /// The number of keys in slots of other shards.
     pub(crate) stray_keys: AtomicU64,
+    /// Bytes that a snapshot needs on the disk although they take no memory.
+    pub(crate) saved_by_compression: AtomicU64,
 }

@@ -375,7 +375,9 @@ impl Node {
                     .max(recorded.unwrap_or(1))
             }
         };
-        Databases::new(count, self.layout, seed)
+        let mut dbs = Databases::new(count, self.layout, seed);
+        dbs.set_compression(self.params.load().value_compression);
+        dbs
     }
 
     #[inline]

@@ -21,8 +21,8 @@ pub struct NodeTier {
     pub store: Arc<Tier>,
     busy_since_ms: AtomicU64,
     is_exhausted: AtomicBool,
-    /// Whether the last attempt to spill left its search unfinished, and no tick has passed since.
-    is_searching: AtomicBool,
+    /// Whether the last attempt to spill has found nothing, and no tick has passed since.
+    is_in_demand: AtomicBool,
     reads: Advance,
     writes: Advance,
     /// When no key was last known to be damaged.
@@ -75,8 +75,9 @@ impl NodeTier {
     }
 
     pub(crate) fn forget_exhaustion(&self, dbs: &mut Databases) {
-        // A large request can need more than the plenty that is free. Its search would never end if it kept starting over.
-        if self.is_searching.swap(false, Relaxed) {
+        // A large request can need more than the plenty that is free. While it waits, the search must not start over, or
+        // eviction would get a turn only at the end of each.
+        if self.is_in_demand.swap(false, Relaxed) {
             return;
         }
         dbs.forget_exhaustion();
@@ -85,7 +86,7 @@ impl NodeTier {
 }
 
 impl Node {
-    /// Returns the bytes that keys and values take in memory and in the tier, approximately. `empty_memory` is what the
+    /// Returns the bytes that keys and values take in memory and in the tier, approximately and before compression. `empty_memory` is what the
     /// process had allocated before it loaded any key.
     pub fn dataset_size(&self, empty_memory: usize) -> u64 {
         let (used, exempt) = self.journal.used_and_exempt();
@@ -93,8 +94,9 @@ impl Node {
         let (cold, buffers) = self.tier.as_ref().map_or((0, 0), |tier| {
             (tier.store.counters.live.get(), tier.store.buffer_memory())
         });
+        let saved = self.engine_limits.saved_by_compression.load(Relaxed);
         let memory = used.saturating_sub(exempt + backlog + buffers + empty_memory) as u64;
-        memory.saturating_sub(self.indexes.bytes.load(Relaxed)) + cold
+        memory.saturating_sub(self.indexes.bytes.load(Relaxed)) + cold + saved
     }
 
     #[must_use]
@@ -103,7 +105,7 @@ impl Node {
             store,
             busy_since_ms: NOT_BUSY.into(),
             is_exhausted: false.into(),
-            is_searching: false.into(),
+            is_in_demand: false.into(),
             reads: Advance::default(),
             writes: Advance::default(),
             intact_ms: 0.into(),
@@ -121,8 +123,8 @@ impl Node {
         let outcome = dbs.spill(&tier.store);
         tier.is_exhausted
             .store(outcome == Spill::Exhausted, Relaxed);
-        tier.is_searching
-            .store(outcome == Spill::Searching, Relaxed);
+        let has_found_nothing = matches!(outcome, Spill::Searching | Spill::Exhausted);
+        tier.is_in_demand.store(has_found_nothing, Relaxed);
         if outcome != Spill::Busy {
             tier.busy_since_ms.store(NOT_BUSY, Relaxed);
             return Some(outcome);

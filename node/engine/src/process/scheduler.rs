@@ -25,6 +25,7 @@ pub enum Work {
     /// Queries and index builds.
     Search,
     VectorSearch,
+    Compression,
     Compaction,
 }
 

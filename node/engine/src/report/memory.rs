@@ -2,9 +2,10 @@
 
 use almandine_catalog::params::kind::Keywords;
 use almandine_platform::process;
+use almandine_storage::keyspace::compression::CompressionStats;
 
 use super::Source;
-use super::fields::{Fields, Value, human};
+use super::fields::{Fields, Figure, Value, human};
 
 /// A breakdown of memory usage. Sizes are in bytes.
 #[derive(Debug, Clone, Default)]
@@ -49,6 +50,9 @@ pub struct Memory {
     /// Number of objects pending lazy free, and number already freed.
     pub lazily_freed: (u64, u64),
     pub is_compacting: bool,
+    /// The `value-compression` parameter.
+    pub compression_setting: &'static str,
+    pub compression: CompressionStats,
 }
 
 /// Memory used by either scripts or functions.
@@ -120,6 +124,8 @@ impl Memory {
             policy: policy.keyword().to_owned(),
             allocator: node.process.allocator.name.clone(),
             is_compacting: source.stats.keyspace.compaction.since_ms.is_some(),
+            compression_setting: params.value_compression.keyword(),
+            compression: source.dbs.compression_stats(),
             lazily_freed: (pending, freed - source.stats.baseline.lazyfreed),
         }
     }
@@ -214,6 +220,52 @@ impl Memory {
             ("lazyfree_pending_objects", pending),
             ("lazyfreed_objects", freed),
         ]);
+        out.text("value_compression", self.compression_setting);
+        for figure in self.compression_figures() {
+            out.number(figure.name, figure.value);
+        }
+    }
+
+    /// Returns the figures that are both INFO fields and metrics.
+    pub fn compression_figures(&self) -> [Figure; 6] {
+        let stats = &self.compression;
+        let figures = [
+            (
+                "compressed_values",
+                stats.values,
+                "Values that are compressed in memory.",
+            ),
+            (
+                "compressed_plain_bytes",
+                stats.plain_bytes,
+                "Size of those values before compression.",
+            ),
+            (
+                "compressed_stored_bytes",
+                stats.stored_bytes,
+                "Size of those values after compression.",
+            ),
+            (
+                "compression_saved_bytes",
+                stats.saved_bytes(),
+                "Memory that compression saves.",
+            ),
+            (
+                "compression_dictionaries",
+                stats.dictionaries,
+                "Dictionaries in use.",
+            ),
+            (
+                "compression_dictionary_bytes",
+                stats.dictionary_bytes,
+                "Memory of the dictionaries.",
+            ),
+        ];
+        figures.map(|(name, value, help)| Figure {
+            name,
+            help,
+            value: value as u64,
+        })
     }
 
     fn script_fields(&self, out: &mut dyn Fields) {

@@ -74,6 +74,11 @@ fn random_params(rng: &mut Rng, dir: &Scratch, name: &str) -> Params {
         params.tier_dir = dir.0.join(name).display().to_string();
         params.tier_spill_all = true;
     }
+    if rng.below(8) == 0 {
+        params
+            .set("value-compression", &[b"always"])
+            .expect("a keyword");
+    }
     params
 }
 

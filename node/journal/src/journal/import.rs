@@ -213,8 +213,8 @@ impl RdbImport {
             self.keys.1 += 1;
             return Ok(());
         }
-        let (db, key) = (db_index(&entry, dbs.count())?, entry.key);
-        let db = &mut dbs[db];
+        let (index, key) = (db_index(&entry, dbs.count())?, entry.key);
+        let db = &mut dbs[index];
         if self.replaces {
             db.delete(key);
         }
@@ -224,6 +224,8 @@ impl RdbImport {
         if entry.is_no_evict {
             db.set_no_evict(key, true);
         }
+        // The dataset may fit into memory only if it is compressed.
+        dbs.compress_loaded(index, key);
         self.keys.0 += 1;
         Ok(())
     }

@@ -28,6 +28,8 @@ pub(super) struct Memory {
     pub(super) resident: u64,
     /// Physical memory of the host.
     pub(super) machine: u64,
+    /// What the compression of values saves, or `None` if no value is compressed.
+    pub(super) saved: Option<u64>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -61,6 +63,7 @@ pub(super) fn memory(shard: &CommandThreadReport) -> Memory {
         limit: Some(memory.limit).filter(|limit| *limit > 0),
         resident: memory.resident,
         machine: memory.system_total,
+        saved: (memory.compression.values > 0).then(|| memory.compression.saved_bytes() as u64),
     }
 }
 

@@ -40,6 +40,7 @@ pub fn render(
         thread_report.clients.fields(&mut out);
         thread_report.memory.fields(&mut out);
         thread_report.counters.fields(&mut out);
+        native::figures(&thread_report.memory.compression_figures(), &[], &mut out);
         native::figures(&thread_report.search.gauges, &[], &mut out);
         if let Some(endpoint) = &thread_report.clients.endpoint {
             native::figures(&endpoint.gauges, &endpoint.counters, &mut out);

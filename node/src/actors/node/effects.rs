@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use actix::{Addr, System};
-use almandine_engine::node::effects::Effect;
+use almandine_engine::node::effects::{DictionaryRequest, Effect};
 use tracing::warn;
 
 use super::NodeActor;
@@ -52,6 +52,14 @@ pub(super) struct Addresses {
     pub(super) history: OnceLock<Addr<HistoryActor>>,
 }
 
+fn train(request: DictionaryRequest) {
+    // Clients must not wait for it if it shares a core with the command thread.
+    if let Err(error) = almandine_platform::process::run_in_background() {
+        warn!(%error, "Cannot lower the priority of the thread that trains a compression dictionary");
+    }
+    request.run();
+}
+
 impl Addresses {
     /// Sends an effect to its actor. Returns `false` if that actor has not been started.
     pub(super) fn dispatch(&self, system: &System, effect: Effect) -> bool {
@@ -70,6 +78,13 @@ impl Addresses {
                 let spawned = task::spawn_thread(system.clone(), "lazyfree", || garbage.drop_all());
                 if let Err(error) = &spawned {
                     warn!(%error, "Cannot start the lazyfree thread");
+                }
+                spawned.is_ok()
+            }
+            Effect::TrainDictionary(request) => {
+                let spawned = task::spawn_thread(system.clone(), "trainer", || train(*request));
+                if let Err(error) = &spawned {
+                    warn!(%error, "Cannot start the thread that trains a compression dictionary");
                 }
                 spawned.is_ok()
             }

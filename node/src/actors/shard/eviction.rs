@@ -68,7 +68,7 @@ impl Reservations {
         let limit = params.maxmemory as usize;
         limit > 0
             && bytes < limit
-            && (params.allows_eviction() || params.has_tier())
+            && params.can_make_room()
             && memory::used() + bytes + self.reserved.load(Ordering::Relaxed) > limit
     }
 

@@ -377,6 +377,10 @@ impl Index {
                     .extend(thawed.is_none().then(|| key.to_vec()));
                 thawed.as_ref().map(|it| it.as_value_ref())
             }
+            Some(Stored::Compressed(compressed)) => {
+                thawed = Some(compressed.expand());
+                thawed.as_ref().map(|it| it.as_value_ref())
+            }
             value => value.and_then(Stored::warm),
         };
         let document = value.and_then(|it| Document::new(it, now_ms));

@@ -226,6 +226,10 @@ impl<'a> Reader<'a> {
                     thawed = reads.value(cold)?;
                     Some(thawed.as_value_ref())
                 }
+                Some(Stored::Compressed(compressed)) => {
+                    thawed = compressed.expand();
+                    Some(thawed.as_value_ref())
+                }
                 value => value.and_then(Stored::warm),
             };
             let (document, has_changed) = (

@@ -98,7 +98,7 @@ fn int(kind: u8, rest: &[u8]) -> Option<(i64, usize)> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::keyspace::entry::canonical_int;
+    use crate::primitives::integer::canonical_int;
     use crate::{Rng, StrRef};
 
     /// Encodes a ziplist as Redis does.

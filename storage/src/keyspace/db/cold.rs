@@ -13,7 +13,7 @@ use crate::types::node_deque::{Ends, Parted};
 use crate::{Access, Stored, Usage, Value, ValueRef};
 
 impl Entry {
-    /// Returns the value unless it is cold.
+    /// Returns the value unless it is cold or compressed.
     #[inline]
     pub(crate) fn value(&self) -> Option<ValueRef<'_>> {
         self.stored().warm()
@@ -41,7 +41,7 @@ impl Entry {
         Poll::Ready(Ok(()))
     }
 
-    fn with_value(&self, value: Value) -> Entry {
+    pub(super) fn with_value(&self, value: Value) -> Entry {
         Entry::new(self.key(), value, self.expire_at(), self.inherited_bits())
     }
 
@@ -51,11 +51,14 @@ impl Entry {
         mem::replace(self, new)
     }
 
-    /// Returns a copy with the value in memory, or `None` if it is there already.
+    /// Returns a copy with the plain value in memory, or `None` if it is there already.
     pub(super) fn thawed(&self, reads: &Reads) -> Result<Option<Entry>, Unreadable> {
-        self.cold()
-            .map(|cold| Ok(self.with_value(reads.value(cold)?)))
-            .transpose()
+        let value = match self.stored() {
+            Stored::Warm(_) => return Ok(None),
+            Stored::Compressed(compressed) => compressed.expand(),
+            Stored::Cold(cold) => reads.value(cold)?,
+        };
+        Ok(Some(self.with_value(value)))
     }
 
     #[inline]
@@ -68,7 +71,7 @@ impl Entry {
                 Err(error) => *failure = Some(error),
             }
         }
-        if self.cold().is_some() {
+        if self.is_encoded() {
             thaw(self, failure);
         }
         self
@@ -80,6 +83,7 @@ impl Stored<'_> {
     pub fn with_value<T>(self, read: impl FnOnce(ValueRef<'_>) -> T) -> Result<T, PartError> {
         let copy = match self {
             Stored::Cold(cold) => Reads::NONE.value(cold)?,
+            Stored::Compressed(compressed) => compressed.expand(),
             Stored::Warm(value @ ValueRef::List(list)) if value.has_parts() => {
                 Value::List(list.clone())
             }
@@ -166,7 +170,7 @@ impl Db {
         self.unreadable.take()
     }
 
-    /// Brings a value back into memory. Returns `None` unless the key is cold and has not expired.
+    /// Brings a value back into memory. Returns `None` unless the key is cold or compressed, and has not expired.
     pub fn thaw(&mut self, key: &[u8], reads: &Reads) -> Result<Option<Thawed>, Unreadable> {
         self.open_key(key);
         let Some(entry) = self

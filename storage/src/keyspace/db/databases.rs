@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::{Db, Disposal, LazyCauses, LookupMode, Removed};
 use crate::formats::rdb;
+use crate::keyspace::compression;
 use crate::keyspace::tables::{Layout, SLOTS};
 use crate::keyspace::tier::{Cleaner, Spiller};
 use crate::primitives::access::{Access, Tracking};
@@ -28,6 +29,7 @@ pub struct Databases {
     swaps: u64,
     pub(crate) spiller: Spiller,
     pub(crate) cleaner: Cleaner,
+    pub(crate) compression: Box<compression::State>,
 }
 
 impl Databases {
@@ -46,6 +48,7 @@ impl Databases {
             swaps: 0,
             spiller: Spiller::default(),
             cleaner: Cleaner::default(),
+            compression: Box::default(),
         };
         databases.grow(count);
         databases
@@ -155,6 +158,30 @@ impl Databases {
         self.disposal = disposal;
     }
 
+    /// Sets whether a compressed value that is read often becomes plain again.
+    pub fn set_expands_hot_values(&mut self, expands: bool) {
+        self.mode.expands_hot_values = expands;
+    }
+
+    /// Frees the temporary copies of compressed values.
+    pub fn release_expansions(&mut self) {
+        self.dbs.iter_mut().for_each(|db| db.expansions.clear());
+    }
+
+    /// Borrows the databases for changes of representation, which cause no events.
+    pub(crate) fn compression_and_dbs(&mut self) -> (&mut compression::State, &mut [Db]) {
+        for db in &mut self.dbs {
+            db.set_mode(self.mode, &self.lfu);
+        }
+        (&mut self.compression, &mut self.dbs)
+    }
+
+    pub(crate) fn compression_and_db(&mut self, db: usize) -> (&mut compression::State, &mut Db) {
+        let db = &mut self.dbs[db];
+        db.set_mode(self.mode, &self.lfu);
+        (&mut self.compression, db)
+    }
+
     pub fn set_lazy_causes(&mut self, lazy: LazyCauses) {
         self.mode.lazy = lazy;
     }
@@ -187,6 +214,8 @@ impl Databases {
         self.grow(dataset.count());
         dataset.grow(self.count());
         self.seed = dataset.seed;
+        self.compression
+            .replace_with(*mem::take(&mut dataset.compression));
         let old: Vec<Removed> = self.iter_mut().map(Db::take_all).collect();
         for (db, other) in self.iter_mut().zip(dataset.dbs) {
             db.replace_with(other);

@@ -81,6 +81,11 @@ impl Gauge {
         self.limit.is_some()
     }
 
+    pub(super) fn is_near_limit(&self) -> bool {
+        let is_near = |limit: &Limit| self.total.bytes > (limit.bytes - limit.bytes / 8) as isize;
+        self.limit.as_deref().is_some_and(is_near)
+    }
+
     /// Discards all measurements, after the keys have been replaced or hidden.
     pub(super) fn forget(&mut self) {
         let limit = self.limit.take().map(|limit| limit.bytes);
@@ -127,6 +132,12 @@ impl Gauge {
         self.add(hash, -(bytes as isize), -1);
     }
 
+    /// Counts another representation of a key's value.
+    pub(super) fn replaced(&mut self, hash: u64, old: &Entry, new: &Entry) {
+        self.removed(hash, old);
+        self.added(hash, new);
+    }
+
     /// Ends the scan of the groups before `next`.
     fn finish_groups(&mut self, next: usize) {
         for group in self.scan.group..next {
@@ -158,6 +169,11 @@ impl Db {
         } else if is_new {
             self.gauge.forget();
         }
+    }
+
+    /// Whether less than an eighth of the limit is free.
+    pub(crate) fn is_near_limit(&self) -> bool {
+        self.gauge.is_near_limit()
     }
 
     /// Whether a scan has covered all keys since they were loaded, or the limit was set.

@@ -11,7 +11,7 @@ use super::Db;
 use crate::keyspace::entry::Entry;
 use crate::primitives::tree::Tree;
 use crate::types::time_series::Labels;
-use crate::{Kind, Stored, ValueRef};
+use crate::{Kind, ValueRef};
 
 /// The hash of a key, or of a label's name and value. Different ones can collide.
 type Term = u32;
@@ -174,11 +174,5 @@ impl Db {
         if let Some(value) = self.tables.get(key).and_then(Entry::value) {
             self.labels.track(key, value);
         }
-    }
-
-    /// Like [`Db::view`], but also returns a cold value.
-    pub fn view_stored(&self, key: &[u8]) -> Option<Stored<'_>> {
-        let entry = self.tables.get(key)?;
-        (!entry.is_expired(self.mode.now_ms)).then(|| entry.stored())
     }
 }

@@ -34,6 +34,9 @@ impl Db {
         borrower.set_keeps_expired(self.mode.keeps_expired);
         borrower.set_tracks_created(self.tracks_created);
         borrower.set_lazy_causes(self.mode.lazy);
+        // The gauge stays here, and would not notice a value that grows.
+        let may_expand = self.mode.expands_hot_values && !self.gauge.follows_writes();
+        borrower.set_expands_hot_values(may_expand);
         let lent = &mut borrower[0];
         lent.disposal = self.disposal.clone();
         self.tables.move_groups(groups.clone(), &mut lent.tables);
@@ -55,6 +58,7 @@ impl Db {
         self.census.merge(loan.census, lent.census);
         self.field_expiry
             .take_back(mem::take(&mut lent.field_expiry));
+        lent.expansions.clear();
         self.labels.take_back(&mut lent.labels);
         self.hits += mem::take(&mut lent.hits);
         self.misses += mem::take(&mut lent.misses);

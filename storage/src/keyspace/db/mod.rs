@@ -10,6 +10,7 @@
 mod census;
 mod cold;
 mod compaction;
+mod compressed;
 mod databases;
 mod disposal;
 mod events;
@@ -37,6 +38,7 @@ mod walk;
 use std::mem;
 
 use self::census::Census;
+use self::compressed::{EncodedRead, Expansions};
 use self::gauge::Gauge;
 use crate::keyspace::entry::Entry;
 use crate::keyspace::tables::{Layout, Tables};
@@ -99,6 +101,7 @@ pub struct Db {
     tracking: Option<Tracking>,
     /// See [`Db::take_unreadable`].
     unreadable: Option<Unreadable>,
+    expansions: Expansions,
 }
 
 /// Data removed from a database, returned so that it can be freed off the request path.
@@ -148,6 +151,10 @@ impl Tables<Entry> {
     /// and other types.
     pub fn share_string(&mut self, key: &[u8]) -> Option<SharedBytes> {
         let entry = self.get_mut(key)?;
+        if let Some(compressed) = entry.compressed() {
+            let mut copy = entry.with_value(compressed.expand());
+            return Some(copy.long_mut()?.share());
+        }
         Some(match entry.tagged_mut() {
             Some(tagged) => tagged.bytes.share(),
             None => entry.long_mut()?.share(),
@@ -177,6 +184,7 @@ impl Db {
             gauge: Gauge::default(),
             tracking: None,
             unreadable: None,
+            expansions: Expansions::default(),
         }
     }
 
@@ -217,22 +225,22 @@ impl Db {
         let hash = self.prepare_lookup(key);
         match self.tables.get_mut_hashed(hash, key) {
             Some(entry) if !(self.mode.keeps_expired && entry.is_expired(self.mode.now_ms)) => {
-                if !THAWS && entry.cold().is_some() {
-                    return entry.cold().map(Stored::Cold);
+                if entry.is_encoded() {
+                    let read = EncodedRead {
+                        mode: &self.mode,
+                        hits: &mut self.hits,
+                        gauge: &mut self.gauge,
+                        expansions: &mut self.expansions,
+                        unreadable: THAWS.then_some(&mut self.unreadable),
+                    };
+                    return Some(read.read(hash, entry));
                 }
                 self.hits += 1;
                 if !self.mode.no_touch {
                     entry.set_access(self.mode.access.on_read(entry.access()));
                 }
                 self.field_expiry.set_clock(entry, self.mode.field_clock());
-                Some(
-                    if THAWS {
-                        entry.thaw_on_the_spot(&mut self.unreadable)
-                    } else {
-                        entry
-                    }
-                    .stored(),
-                )
+                Some(entry.stored())
             }
             _ => {
                 self.misses += 1;
@@ -252,13 +260,21 @@ impl Db {
     /// Returns a value without side effects, for commands that borrow several keys they have already looked up. Expired
     /// keys are treated as missing.
     pub fn view(&self, key: &[u8]) -> Option<ValueRef<'_>> {
+        match self.view_stored(key)? {
+            Stored::Compressed(compressed) => Some(self.expansions.view(compressed)),
+            stored => stored.warm(),
+        }
+    }
+
+    /// Like [`Db::view`], but returns a cold or compressed value as it is stored.
+    pub fn view_stored(&self, key: &[u8]) -> Option<Stored<'_>> {
         let entry = self.tables.get(key)?;
-        (!entry.is_expired(self.mode.now_ms)).then(|| entry.value())?
+        (!entry.is_expired(self.mode.now_ms)).then(|| entry.stored())
     }
 
     /// Like [`Db::get`], but updates neither statistics nor the access clock.
     pub fn peek(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
-        self.warm_entry(key)?.value()
+        self.readable_entry(key)?.1.value()
     }
 
     /// Returns a key's type without recording an access.
@@ -345,9 +361,10 @@ impl Db {
 
     /// Clones a key's value and expiry without recording an access. All its parts must be loaded.
     pub fn duplicate(&mut self, key: &[u8]) -> Option<(Value, Option<i64>)> {
-        let entry = self
-            .warm_entry(key)
-            .filter(|entry| entry.cold().is_none())?;
+        let (_, entry) = self.readable_entry(key)?;
+        if entry.cold().is_some() {
+            return None;
+        }
         let mut copy = entry.duplicate();
         let parted = match &mut copy {
             Value::List(list) => list.parted_mut(),
@@ -416,8 +433,8 @@ impl Db {
     /// Describes a key without recording an access. `samples` limits how many members of a large collection are
     /// measured (0 means all).
     pub fn details(&mut self, key: &[u8], samples: usize) -> Option<KeyDetails<'_>> {
-        let entry = self.warm_entry(key)?;
-        let value = entry.value()?;
+        let (entry, plain) = self.readable_entry(key)?;
+        let value = plain.value()?;
         Some(KeyDetails {
             address: entry.address(),
             access: entry.access(),
@@ -491,6 +508,21 @@ impl Db {
 
     fn live_entry(&mut self, key: &[u8]) -> Option<&mut Entry> {
         self.find_live::<false>(key)
+    }
+
+    /// Returns an entry as it is stored, and with its plain value. Only a cold value changes the key.
+    #[inline]
+    fn readable_entry(&mut self, key: &[u8]) -> Option<(&Entry, &Entry)> {
+        let hash = self.prepare_lookup(key);
+        let entry = self.tables.get_mut_hashed(hash, key)?;
+        self.field_expiry.set_clock(entry, self.mode.field_clock());
+        if self.mode.keeps_expired && entry.is_expired(self.mode.now_ms) {
+            return None;
+        }
+        if entry.cold().is_some() {
+            entry.thaw_on_the_spot(&mut self.unreadable);
+        }
+        Some((entry, self.expansions.plain(entry)))
     }
 
     fn warm_entry(&mut self, key: &[u8]) -> Option<&mut Entry> {

@@ -13,6 +13,8 @@ pub struct LookupMode {
     pub(super) keeps_expired: bool,
     /// See [`super::Databases::set_writing`].
     pub(super) is_writing: bool,
+    /// See [`super::Databases::set_expands_hot_values`].
+    pub(super) expands_hot_values: bool,
     pub(super) lazy: LazyCauses,
 }
 
@@ -27,6 +29,10 @@ impl LookupMode {
     /// Returns whether a read must change nothing, as on a replica or during a pause.
     pub fn keeps_expired(&self) -> bool {
         self.keeps_expired
+    }
+
+    pub(crate) fn now_ms(&self) -> i64 {
+        self.now_ms
     }
 
     /// Whether keys have an LFU counter instead of a clock.

@@ -25,7 +25,7 @@ impl Db {
 
     /// Returns a string's encoding, for OBJECT ENCODING.
     pub fn string_encoding(&mut self, key: &[u8]) -> Option<StringEncoding> {
-        self.warm_entry(key)?.string_encoding()
+        self.readable_entry(key)?.1.string_encoding()
     }
 
     /// Stores a string, replacing any existing value.

@@ -9,7 +9,7 @@ macro_rules! compaction {
         impl Entry {
             fn collection_mut(&mut self) -> Option<&mut dyn CompactInSteps> {
                 match self.repr() {
-                    Repr::Int | Repr::Embstr | Repr::Raw | Repr::Big | Repr::Tagged | Repr::Cold => None,
+                    Repr::Int | Repr::Embstr | Repr::Raw | Repr::Big | Repr::Tagged | Repr::Cold | Repr::Compressed => None,
                     $(Repr::$name => Some(self.$write()?),)*
                 }
             }

@@ -13,13 +13,16 @@
 )]
 
 mod compaction;
+mod compressed;
 
 use std::alloc::{self, Layout};
 use std::mem::{ManuallyDrop, size_of};
 use std::ptr::{self, NonNull};
 use std::{fmt, slice};
 
+use crate::keyspace::compression::{Compressed, Header};
 use crate::keyspace::tier::Cold;
+use crate::primitives::integer::{INT_DIGITS, canonical_int};
 use crate::primitives::long_string::LongString;
 use crate::primitives::table::Record;
 use crate::types::collection::with_collections;
@@ -30,8 +33,6 @@ use crate::{StrRef, StringEncoding, Tagged};
 const INLINE_MAX: usize = 1280;
 /// Maximum length of an `embstr` in bytes.
 const EMBSTR_MAX: usize = 44;
-/// Longest decimal form of an `i64`.
-const INT_DIGITS: usize = 20;
 
 const HEADER: usize = 8;
 /// The alignment of a block, and so of its payload.
@@ -61,9 +62,11 @@ macro_rules! reprs {
             Int,
             Embstr,
             Raw,
+            // Its neighbours are chosen so that the tests for an inline and for an encoded value are one comparison each.
+            Compressed,
+            Cold,
             Big,
             Tagged,
-            Cold,
             $($name,)*
         }
 
@@ -78,6 +81,7 @@ macro_rules! reprs {
                     Repr::Big => size_of::<LongString>(),
                     Repr::Tagged => size_of::<Tagged>(),
                     Repr::Cold => size_of::<Cold>(),
+                    Repr::Compressed => size_of::<Header>(),
                     $(Repr::$name => size_of::<crate::$name>(),)*
                 }
             }
@@ -124,6 +128,7 @@ macro_rules! reprs {
                         }
                         Repr::Tagged => ValueRef::Tagged(&*payload.cast()),
                         Repr::Cold => return Stored::Cold(&*payload.cast()),
+                        Repr::Compressed => return Stored::Compressed(Compressed::of(self)),
                         $(Repr::$name => ValueRef::$name(&*payload.cast()),)*
                     })
                 }
@@ -151,6 +156,11 @@ macro_rules! reprs {
                         },
                         Repr::Tagged => Value::Tagged(payload.cast::<Tagged>().read()),
                         Repr::Cold => Value::Cold(payload.cast::<Cold>().read()),
+                        Repr::Compressed => {
+                            let value = entry.duplicate();
+                            ptr::drop_in_place(payload.cast::<Header>());
+                            value
+                        }
                         $(Repr::$name => Value::$name(payload.cast::<crate::$name>().read()),)*
                     };
                     entry.free();
@@ -162,6 +172,7 @@ macro_rules! reprs {
                 let value = match self.stored() {
                     Stored::Warm(value) => value,
                     Stored::Cold(cold) => return Value::Cold(cold.clone()),
+                    Stored::Compressed(compressed) => return compressed.expand(),
                 };
                 match value {
                     ValueRef::String(value) => match self.repr() {
@@ -185,6 +196,7 @@ macro_rules! reprs {
                         Repr::Big => ptr::drop_in_place(payload.cast::<LongString>()),
                         Repr::Tagged => ptr::drop_in_place(payload.cast::<Tagged>()),
                         Repr::Cold => ptr::drop_in_place(payload.cast::<Cold>()),
+                        Repr::Compressed => ptr::drop_in_place(payload.cast::<Header>()),
                         $(Repr::$name => ptr::drop_in_place(payload.cast::<crate::$name>()),)*
                     }
                     self.free();
@@ -543,8 +555,10 @@ impl Entry {
     #[inline]
     fn inline_len(&self) -> usize {
         match self.repr() {
-            // SAFETY: the payload of an inline string is its length.
-            Repr::Embstr | Repr::Raw => unsafe { self.payload().cast::<u32>().read() as usize },
+            // SAFETY: the payload of an inline value starts with its length.
+            Repr::Embstr | Repr::Raw | Repr::Compressed => unsafe {
+                self.payload().cast::<u32>().read() as usize
+            },
             _ => 0,
         }
     }
@@ -600,29 +614,6 @@ impl Entry {
 impl fmt::Debug for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({:?})", self.key().escape_ascii(), self.repr())
-    }
-}
-
-/// Parses `bytes` if they are the canonical decimal form of an `i64`.
-#[inline]
-pub(crate) fn canonical_int(bytes: &[u8]) -> Option<i64> {
-    let digits = bytes.strip_prefix(b"-").unwrap_or(bytes);
-    let is_plausible = matches!(digits, [b'1'..=b'9', ..]) || bytes == b"0";
-    if !is_plausible || bytes.len() > INT_DIGITS {
-        return None;
-    }
-    let magnitude = digits.iter().try_fold(0_u64, |n, digit| {
-        let digit = digit.wrapping_sub(b'0');
-        if digit > 9 {
-            None
-        } else {
-            n.checked_mul(10)?.checked_add(u64::from(digit))
-        }
-    })?;
-    if digits.len() < bytes.len() {
-        0_i64.checked_sub_unsigned(magnitude)
-    } else {
-        i64::try_from(magnitude).ok()
     }
 }
 

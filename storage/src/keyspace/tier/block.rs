@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 use super::buffer::Buffer;
 use super::file::{EXTENT, offset_of};
 use super::{Cold, Tier, lock};
+use crate::keyspace::compression::Dictionary;
 
 /// A block may leave its size divided by this unused. Otherwise its next record crosses into another extent.
 const WASTE_DIVISOR: usize = 8;
@@ -28,6 +29,8 @@ pub struct Block {
     pub(super) left_behind: AtomicUsize,
     /// The records that belong to parts of values, which the cleaner cannot find through a key.
     pub(super) parts: Mutex<Vec<Weak<Mutex<Cold>>>>,
+    /// Those that its compressed records need.
+    dictionaries: Mutex<Vec<Arc<Dictionary>>>,
 }
 
 impl Block {
@@ -40,6 +43,20 @@ impl Block {
             live: AtomicUsize::new(0),
             left_behind: AtomicUsize::new(usize::MAX),
             parts: Mutex::default(),
+            dictionaries: Mutex::default(),
+        }
+    }
+
+    pub(super) fn dictionary(&self, id: u64) -> Option<Arc<Dictionary>> {
+        let dictionaries = lock(&self.dictionaries);
+        dictionaries.iter().find(|it| it.id == id).cloned()
+    }
+
+    /// Must follow the append of a record that needs `dictionary`.
+    pub(super) fn keep_dictionary(&self, dictionary: &Arc<Dictionary>) {
+        let mut dictionaries = lock(&self.dictionaries);
+        if !dictionaries.iter().any(|it| it.id == dictionary.id) {
+            dictionaries.push(dictionary.clone());
         }
     }
 

@@ -85,7 +85,11 @@ fn move_records(block: &Arc<Block>, bytes: &[u8], dbs: &mut [&mut Db]) {
         let mut named = dbs.iter_mut().filter_map(|db| db.tables.cold_mut(key));
         match named.find(|it| Arc::ptr_eq(&it.block, block) && it.range().start == offset) {
             Some(cold) if cold.matches(record) => {
-                *cold = block.tier.append(record, cold.kind, cold.contents)
+                *cold = block.tier.append(record, cold.kind, cold.contents);
+                let id = record::split_dictionary(record).map(|(id, _)| id);
+                if let Some(dictionary) = id.and_then(|id| block.dictionary(id)) {
+                    cold.block.keep_dictionary(&dictionary);
+                }
             }
             Some(cold) => block.tier.record_damage(cold),
             None => {}

@@ -19,7 +19,7 @@ mod device;
 mod file;
 mod part;
 mod reads;
-mod record;
+pub(super) mod record;
 mod spiller;
 
 use std::fs::File;

@@ -138,7 +138,8 @@ impl Read {
             self.perform_on_device();
             return self.value();
         };
-        record::decode(bytes?).ok_or_else(|| Unreadable("invalid encoding".to_owned()))
+        record::decode(bytes?, &self.cold.block)
+            .ok_or_else(|| Unreadable("invalid encoding".to_owned()))
     }
 }
 

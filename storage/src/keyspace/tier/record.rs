@@ -2,15 +2,18 @@
 //!
 //! ```text
 //! | length u32 | key length u32 | key | encoding u8 | state u128 | RDB type and value |
+//! | length u32 | key length u32 | key | COMPRESSED  | dictionary u64 | form u8 | plain length u16 | frame |
 //! ```
 //! The encoding and the state are what clients can see and the RDB form lacks. The state is the seed of a hash table, on
 //! which scan cursors depend, the counters of a t-digest, or whether a time series is `UNCOMPRESSED`. Such a series is
 //! stored compressed, as in memory, because its RDB form can be dozens of times as large.
 
+use super::Block;
 use crate::formats::rdb;
+use crate::keyspace::compression::{Compressed, Form};
 use crate::keyspace::entry::Entry;
 use crate::types::time_series::Settings;
-use crate::{Rng, StringEncoding, Thresholds, TimeSeries, Value, ValueRef};
+use crate::{Rng, Stored, StringEncoding, Thresholds, TimeSeries, Value, ValueRef};
 
 /// The value's RDB form determines the encoding.
 const NATURAL: u8 = 0;
@@ -18,6 +21,8 @@ const NATURAL: u8 = 0;
 const PACKED: u8 = 1;
 /// `raw`, `quicklist`, `hashtable` or `skiplist`.
 const EXPANDED: u8 = 2;
+/// The value was compressed in memory. The block keeps its dictionary.
+const COMPRESSED: u8 = 3;
 
 /// The length and the empty key with which the record of a part starts.
 pub(super) const PART_HEADER: usize = 8;
@@ -30,9 +35,37 @@ pub(super) fn encode_part(write_body: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     record
 }
 
-/// Encodes an entry whose `value` is in memory.
-pub(super) fn encode(entry: &Entry, value: ValueRef<'_>, out: &mut Vec<u8>) {
-    let encoding = match (entry.string_encoding(), value.encoding()) {
+/// Encodes an entry. Returns `None` if its value is cold already.
+pub(super) fn encode(entry: &Entry, out: &mut Vec<u8>) -> Option<()> {
+    out.clear();
+    out.extend([0; 4]);
+    out.extend((entry.key().len() as u32).to_le_bytes());
+    out.extend_from_slice(entry.key());
+    match entry.stored() {
+        Stored::Warm(value) => encode_value(value, entry.string_encoding(), out),
+        Stored::Compressed(compressed) => encode_compressed(compressed, out),
+        Stored::Cold(_) => return None,
+    }
+    let length = out.len() as u32;
+    out[..4].copy_from_slice(&length.to_le_bytes());
+    Some(())
+}
+
+fn encode_compressed(compressed: Compressed<'_>, out: &mut Vec<u8>) {
+    out.push(COMPRESSED);
+    out.extend(compressed.dictionary().id.to_le_bytes());
+    out.push(compressed.form() as u8);
+    out.extend(compressed.plain_length().to_le_bytes());
+    out.extend_from_slice(compressed.frame());
+}
+
+/// Appends the encoding, the state and the RDB form of a value.
+pub(crate) fn encode_value(
+    value: ValueRef<'_>,
+    of_string: Option<StringEncoding>,
+    out: &mut Vec<u8>,
+) {
+    let encoding = match (of_string, value.encoding()) {
         (Some(StringEncoding::Embstr), _) | (_, Some("listpack")) => PACKED,
         (Some(StringEncoding::Raw), _) | (_, Some("quicklist" | "hashtable" | "skiplist")) => {
             EXPANDED
@@ -50,10 +83,6 @@ pub(super) fn encode(entry: &Entry, value: ValueRef<'_>, out: &mut Vec<u8>) {
         ValueRef::TimeSeries(series) => series.settings().is_compressed.into(),
         _ => seed.unwrap_or(0).into(),
     };
-    out.clear();
-    out.extend([0; 4]);
-    out.extend((entry.key().len() as u32).to_le_bytes());
-    out.extend_from_slice(entry.key());
     out.push(encoding);
     out.extend(state.to_le_bytes());
     match value {
@@ -64,8 +93,6 @@ pub(super) fn encode(entry: &Entry, value: ValueRef<'_>, out: &mut Vec<u8>) {
         }
         _ => rdb::encode_bare(value, out),
     }
-    let length = out.len() as u32;
-    out[..4].copy_from_slice(&length.to_le_bytes());
 }
 
 fn with_compression(mut series: TimeSeries, is_compressed: bool) -> TimeSeries {
@@ -87,8 +114,26 @@ fn split(record: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(u32::from_le_bytes(*key_length) as usize)
 }
 
-pub(super) fn decode(record: &[u8]) -> Option<Value> {
-    let (&encoding, rest) = split(record)?.1.split_first()?;
+/// Returns the ID of the dictionary that a compressed record needs, and the rest of the record.
+pub(super) fn split_dictionary(record: &[u8]) -> Option<(u64, &[u8])> {
+    let rest = split(record)?.1.strip_prefix(&[COMPRESSED])?;
+    let (id, rest) = rest.split_first_chunk()?;
+    Some((u64::from_le_bytes(*id), rest))
+}
+
+pub(super) fn decode(record: &[u8], block: &Block) -> Option<Value> {
+    let Some((id, rest)) = split_dictionary(record) else {
+        return decode_value(split(record)?.1);
+    };
+    let (&form, rest) = rest.split_first()?;
+    let (length, frame) = rest.split_first_chunk()?;
+    let length = u16::from_le_bytes(*length).into();
+    Form::from_byte(form)?.decode(block.dictionary(id)?.expand(frame, length)?)
+}
+
+/// Reverses [`encode_value`].
+pub(crate) fn decode_value(bytes: &[u8]) -> Option<Value> {
+    let (&encoding, rest) = bytes.split_first()?;
     let (state, body) = rest.split_first_chunk()?;
     let state = u128::from_le_bytes(*state);
     let (limit, mut rng) = match encoding {

@@ -98,8 +98,8 @@ impl Oversized {
 impl Entry {
     fn movable_portion(&self, access: Access, tier: &Tier) -> Option<Portion> {
         let Some(parted) = self
-            .value()?
-            .parted()
+            .value()
+            .and_then(ValueRef::parted)
             .filter(|parted| parted.is_long(Ends::Stay))
         else {
             return self.can_move(VALUE_MIN, tier).then_some(Portion::All);
@@ -118,6 +118,11 @@ impl Entry {
     /// Whether the value may be spilled as one record if it has at least `min` bytes. Its size is only sampled.
     #[inline]
     fn can_move(&self, min: usize, tier: &Tier) -> bool {
+        if let Some(compressed) = self.compressed() {
+            // Compression must not keep a value in memory that could move before.
+            let size = compressed.frame().len();
+            return usize::from(compressed.plain_length()) >= min && self.fits_record(size, tier);
+        }
         let Some(value) = self.value() else {
             return false;
         };
@@ -161,16 +166,19 @@ impl Entry {
 
     /// Returns the bytes of the record, or `None` if the value is too large once all its elements are measured.
     fn spill(&mut self, tier: &Arc<Tier>, scratch: &mut Vec<u8>) -> Option<usize> {
-        let value = self
-            .value()
-            .filter(|_| self.fits_record(self.value_size(0), tier))?;
-        record::encode(self, value, scratch);
-        let contents = if matches!(value, ValueRef::Tagged(_)) {
+        if !self.fits_record(self.value_size(0), tier) {
+            return None;
+        }
+        record::encode(self, scratch)?;
+        let contents = if matches!(self.value(), Some(ValueRef::Tagged(_))) {
             Contents::Tagged
         } else {
             Contents::Value
         };
         let cold = tier.append(scratch, self.kind(), contents);
+        if let Some(compressed) = self.compressed() {
+            cold.block.keep_dictionary(compressed.dictionary());
+        }
         let size = cold.size();
         self.replace_value(Value::Cold(cold));
         tier.counters.spills.add(1);

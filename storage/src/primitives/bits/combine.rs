@@ -55,6 +55,25 @@ pub fn combine(operation: Operation, sources: &[Cow<'_, [u8]>]) -> Vec<u8> {
     result
 }
 
+/// Replaces all sources but the first with one or two that have the same effect in `operation`.
+pub fn condense(operation: Operation, sources: &mut Vec<Cow<'_, [u8]>>) {
+    let rest = sources.split_off(1);
+    let inner = match operation {
+        Operation::And | Operation::Xor => operation,
+        _ => Operation::Or,
+    };
+    let combined = Cow::Owned(combine(inner, &rest));
+    if operation == Operation::One {
+        // A bit that several sources have must appear twice.
+        let pair = [combined, Cow::Owned(combine(Operation::One, &rest))];
+        let repeated = combine(Operation::Xor, &pair);
+        let [combined, _] = pair;
+        sources.extend([combined, Cow::Owned(repeated)]);
+    } else {
+        sources.push(combined);
+    }
+}
+
 /// Folds the strings with `operation` and appends the result. Combines the first two without an initial copy.
 #[inline(always)]
 fn fold<'a>(

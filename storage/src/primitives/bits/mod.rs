@@ -5,7 +5,7 @@ mod combine;
 use multiversion::multiversion;
 use multiversion::target::match_target;
 
-pub use self::combine::{Operation, combine};
+pub use self::combine::{Operation, combine, condense};
 
 /// Cache line size in bytes. Loads that span two lines cost a third more.
 const CACHE_LINE: usize = 64;

@@ -19,7 +19,7 @@ mod import;
 use std::ops::Range;
 
 pub(crate) use self::export::{EMPTY_SIZE, element_size};
-use crate::keyspace::entry::canonical_int;
+use crate::primitives::integer::canonical_int;
 use crate::{Blob, StrRef};
 
 /// Offsets into [`Blob::as_slice`], which starts after the total size.

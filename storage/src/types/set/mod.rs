@@ -16,8 +16,8 @@ use std::collections::HashSet;
 
 use self::ttl::hash_limits;
 use crate::Hash;
-use crate::keyspace::entry::canonical_int;
 use crate::primitives::compaction::{Compact, CompactInSteps, Compactor, Cursor};
+use crate::primitives::integer::canonical_int;
 use crate::primitives::table;
 use crate::types::{hash, listpack};
 use crate::{Intset, Listpack, Member, Rng, StrRef, Table, TableStats, Thresholds};

@@ -69,6 +69,9 @@ pub(crate) struct Options {
     /// Keep all values in the tier
     #[arg(long, global = true)]
     tier: bool,
+    /// Compress all values in memory
+    #[arg(long, global = true)]
+    compress: bool,
     /// Print each trial that passes; twice, also the logs of all trials
     #[arg(short, long, global = true, action = clap::ArgAction::Count)]
     verbose: u8,
@@ -77,18 +80,23 @@ pub(crate) struct Options {
 impl Options {
     /// Returns the arguments that repeat a case of `crash-points`.
     fn repeat_case(self, case: &str) -> String {
-        let (tier, seed) = (self.tier_flag(), self.seed);
-        format!("crash-points{tier} --seed {seed} --only {case}")
+        let (storage, seed) = (self.storage_flags(), self.seed);
+        format!("crash-points{storage} --seed {seed} --only {case}")
     }
 
     /// Returns the arguments that repeat a schedule.
     fn repeat_schedule(self, subject: Subject, seed: u64) -> String {
-        let (subject, tier) = (subject.flag(), self.tier_flag());
-        format!("schedules{subject}{tier} --seed {seed}")
+        let (subject, storage) = (subject.flag(), self.storage_flags());
+        format!("schedules{subject}{storage} --seed {seed}")
     }
 
-    fn tier_flag(self) -> &'static str {
-        if self.tier { " --tier" } else { "" }
+    fn storage_flags(self) -> &'static str {
+        match (self.tier, self.compress) {
+            (false, false) => "",
+            (true, false) => " --tier",
+            (false, true) => " --compress",
+            (true, true) => " --tier --compress",
+        }
     }
 }
 

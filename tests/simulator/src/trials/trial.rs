@@ -228,6 +228,9 @@ impl Trial {
     pub(super) fn add(&mut self, role: &'static str, args: &[&str]) -> usize {
         let mut host = Host::for_node(role);
         host.add_args(&self.setting.args());
+        if self.options.compress {
+            host.add_args(&["--value-compression", "always"]);
+        }
         if self.options.tier {
             host.add_args(&[
                 "--tier-dir",

@@ -143,6 +143,7 @@ fn take_keys(call: &mut NodeCall<'_>, scope: Scope) -> (Vec<Removed>, u64) {
             }
         }
     });
+    call.dbs.forget_dictionary_if_empty();
     // Propagated even if there was nothing to remove: a replica may hold more than we do.
     call.changes.dirty += keys + 1;
     (removed, keys)

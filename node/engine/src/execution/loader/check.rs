@@ -5,8 +5,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use almandine_resources::memory;
+use almandine_storage::Databases;
 use almandine_storage::formats::aof::{CommandOrTransaction, Log};
 use almandine_storage::formats::disk::RealDisk;
+use almandine_storage::keyspace::compression::Estimate;
 
 use super::{Access, LoadError, Loader};
 use crate::clients::session::Session;
@@ -23,6 +26,9 @@ const FILE_COMMANDS: [&[u8]; 4] = [b"acl", b"backup", b"config", b"debug"];
 #[derive(Debug)]
 pub struct Checked {
     pub keys: u64,
+    /// The memory of the loaded keys, and an estimate of the part that `value-compression` would save.
+    pub memory: u64,
+    pub compressible: u64,
     /// Length of the incomplete command at the end of the AOF, which startup would remove.
     pub torn_bytes: u64,
     /// Length of the corrupt tail that `aof-load-corrupt-tail-max-size` lets startup remove.
@@ -56,13 +62,32 @@ fn load(node: &Arc<Node>) -> Result<Checked, LoadError> {
     node.persistence.set_loading(true);
     let session = Session::internal();
     let mut loader = Loader::with_access(&node.params(), session, node.seed, Access::ReadOnly)?;
+    let empty_memory = memory::used();
     loader.step(&mut engine, Duration::MAX)?;
     Ok(Checked {
         keys: engine.core.keyspace.key_count(),
+        memory: memory::used().saturating_sub(empty_memory) as u64,
+        compressible: estimate_compression(&engine.core.keyspace.dbs),
         torn_bytes: loader.torn_bytes,
         corrupt_bytes: loader.corrupt_tail.bytes,
         conflicting_keys: loader.conflicts.into_keys(),
     })
+}
+
+fn estimate_compression(dbs: &Databases) -> u64 {
+    let mut estimate = Estimate::default();
+    for db in dbs.iter() {
+        let mut cursor = 0;
+        loop {
+            cursor = db.scan_stored(cursor, &mut |key| {
+                key.value.warm().into_iter().for_each(|it| estimate.add(it));
+            });
+            if cursor == 0 {
+                break;
+            }
+        }
+    }
+    estimate.saved_bytes()
 }
 
 pub(super) fn may_write_files(unit: &CommandOrTransaction) -> bool {

@@ -296,6 +296,11 @@ impl Loader {
             engine.core.assume_kinds(backup);
         }
         while started.elapsed() < budget {
+            // The keys of a snapshot are compressed one by one.
+            let is_in_snapshot = matches!(self.current, Some((_, Contents::Snapshot(_))));
+            if !is_in_snapshot && super::compression::catch_up_loading(&mut engine.core) {
+                continue;
+            }
             for _ in 0..UNITS_PER_CLOCK_CHECK {
                 if !self.ensure_file_open()? {
                     engine.core.registries.sample_times.finish_loading();

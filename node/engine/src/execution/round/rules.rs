@@ -228,6 +228,7 @@ impl Engine {
 fn may_evict_in_partitions(core: &Core, db: usize, partitions: usize) -> bool {
     let candidates = evictable_keys(&core.keyspace.dbs[db], core.params.policy_of(db));
     !core.has_tier()
+        && !core.keyspace.dbs.compresses()
         && Writer::Eviction.may_write(core)
         && candidates >= partitions * CANDIDATES_MIN + core.keyspace.dbs[db].no_evict_count()
         && all_evictable_keys(&core.keyspace.dbs, &core.params) == candidates

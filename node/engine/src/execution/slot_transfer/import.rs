@@ -16,13 +16,13 @@ use tracing::{info, warn};
 use super::trim::Trim;
 use super::{SlotTransfers, TransferError, TransferStep};
 use crate::clients::session::Session;
+use crate::execution::eviction::shrink_values_for;
 use crate::execution::eviction::{EvictionProgress, cannot_evict, excess_with};
 use crate::execution::own_writes::Writer;
 use crate::execution::prefetch::likely_hash;
 use crate::execution::replay::ReplayError;
 use crate::execution::slot_transfer::trim::trim_unowned;
 use crate::execution::slot_transfer::{flushes_in, slots_of};
-use crate::execution::tier::spilling::spill_for;
 use crate::execution::{Core, Engine, Requests};
 use crate::node::effects::{Effect, PersistenceRequest};
 use crate::scripting::functions::RestorePolicy;
@@ -325,8 +325,8 @@ impl Engine {
         // Imported keys cannot be evicted, so stop evicting at half of `maxmemory`, or they could displace all others.
         let progress = if evicts && (spills || imported < limit / 2) {
             self.eviction.evict_for(&mut self.core, needed)
-        } else if spills {
-            spill_for(&mut self.core, needed)
+        } else if spills || self.core.keyspace.dbs.compresses() {
+            shrink_values_for(&mut self.core, needed)
         } else {
             EvictionProgress::Exhausted
         };

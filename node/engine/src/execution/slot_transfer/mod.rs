@@ -95,6 +95,10 @@ impl SlotTransfers {
         !self.is_running && self.trim.is_done()
     }
 
+    pub(super) fn is_importing(&self) -> bool {
+        !self.imports.is_empty()
+    }
+
     /// Returns the migration that this node is sending, and how many of its slots are sent.
     pub(super) fn export_progress(&self) -> Option<(MigrationId, usize)> {
         let export = self.export.as_ref()?;

@@ -9,7 +9,7 @@ use almandine_storage::keyspace::tier::{READ_MEMORY_MAX, Reads, Spill};
 
 use crate::commands::Command;
 use crate::execution::Core;
-use crate::execution::eviction::{EvictionProgress, TOLERANCE_DIVISOR, overshoot};
+use crate::execution::eviction::{EvictionProgress, Step, TOLERANCE_DIVISOR, overshoot};
 use crate::process::scheduler::{Priority, Work};
 
 /// With `maxmemory` divided by this free, memory is plentiful.
@@ -21,34 +21,23 @@ const PART_BYTES: usize = 256;
 const SPILL_ALL_KEYS_MAX: u64 = 1000;
 
 /// Tries to spill a value if `bytes` more do not fit. Returns `None` if only eviction can help.
-pub(in crate::execution) fn make_room(core: &mut Core, bytes: usize) -> Option<EvictionProgress> {
+pub(in crate::execution) fn spill_one(core: &mut Core, bytes: usize) -> Option<Step> {
     core.node.tier.as_ref()?;
     // Eviction must not measure again: another thread may have allocated by then.
     if overshoot(core, bytes) == 0 {
-        return Some(EvictionProgress::WithinLimit);
+        return Some(Step::Done(EvictionProgress::WithinLimit));
     }
     report_changes(core);
-    match core.node.spill(&mut core.keyspace.dbs) {
-        Some(Spill::Moved) => Some(EvictionProgress::InProgress),
-        Some(Spill::Searching | Spill::Busy) => Some(EvictionProgress::Waiting),
-        Some(Spill::Full) => None,
-        Some(Spill::Exhausted) => spare_cold_keys(core),
+    let progress = match core.node.spill(&mut core.keyspace.dbs) {
+        Some(Spill::Searching) => return Some(Step::Searching),
+        Some(Spill::Moved) => EvictionProgress::InProgress,
+        Some(Spill::Busy) => EvictionProgress::Waiting,
+        Some(Spill::Full) => return None,
+        Some(Spill::Exhausted) => spare_cold_keys(core)?,
         // A broken disk must not cost keys.
-        None => Some(EvictionProgress::Exhausted),
-    }
-}
-
-/// Spills for one time slice, until `bytes` more fit. Unlike eviction, it gives up when the tier can take no more.
-pub(in crate::execution) fn spill_for(core: &mut Core, bytes: usize) -> EvictionProgress {
-    let slice = core.start_slice(Work::Eviction, Priority::High);
-    let progress = loop {
-        let progress = make_room(core, bytes).unwrap_or(EvictionProgress::Exhausted);
-        if progress != EvictionProgress::InProgress || core.is_over(&slice) {
-            break progress;
-        }
+        None => EvictionProgress::Exhausted,
     };
-    core.end_slice(&slice, progress == EvictionProgress::InProgress);
-    progress
+    Some(Step::Done(progress))
 }
 
 /// An index takes a change of a cold key for a change of its TTL, so no value may be spilled before it is reported.
@@ -165,6 +154,10 @@ pub(in crate::execution) fn tick(core: &mut Core) {
         tier.forget_exhaustion(&mut core.keyspace.dbs);
     }
     core.keyspace.dbs.clean(&tier.store);
+    if core.keyspace.key_count() == 0 {
+        // The open block would keep the dictionaries of its records, and they contain deleted data.
+        tier.store.flush();
+    }
     if core.params.tier_spill_all {
         core.keyspace
             .dbs
@@ -211,9 +204,11 @@ impl Core {
         }
         let slice = self.start_slice(Work::Eviction, Priority::Normal);
         let progress = loop {
-            match is_behind(self).then(|| make_room(self, 0)).flatten() {
-                Some(EvictionProgress::InProgress) if !self.is_over(&slice) => {}
-                progress => break progress.unwrap_or(EvictionProgress::WithinLimit),
+            match is_behind(self).then(|| spill_one(self, 0)).flatten() {
+                Some(Step::Done(EvictionProgress::InProgress)) if !self.is_over(&slice) => {}
+                Some(Step::Done(progress)) => break progress,
+                Some(Step::Searching) => break EvictionProgress::Waiting,
+                None => break EvictionProgress::WithinLimit,
             }
         };
         self.end_slice(&slice, progress == EvictionProgress::InProgress);
@@ -229,13 +224,16 @@ impl Core {
             return;
         };
         for (key, usage) in keys {
-            let is_at_hand = db
-                .tables
-                .cold(key)
-                .is_none_or(|cold| has_room && reads.has(cold));
-            if is_at_hand && db.is_hotter(key, *usage) && db.thaw(key, reads).is_ok() {
-                db.set_usage(key, *usage);
+            let cold = db.tables.cold(key);
+            let is_cold = cold.is_some();
+            let is_at_hand = cold.is_none_or(|cold| has_room && reads.has(cold));
+            if !is_at_hand || !db.is_hotter(key, *usage) {
+                continue;
             }
+            if is_cold && db.thaw(key, reads).is_err() {
+                continue;
+            }
+            db.set_usage(key, *usage);
         }
     }
 }

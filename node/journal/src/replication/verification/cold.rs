@@ -11,6 +11,8 @@ pub struct ColdValues {
     pub reads: Reads,
     /// The last decoded value, because a large one takes many probes.
     decoded: Option<(Cold, Value)>,
+    /// The copy of the last compressed value.
+    expanded: Option<Value>,
 }
 
 impl ColdValues {
@@ -24,6 +26,10 @@ impl ColdValues {
     pub(crate) fn thawed<'a>(&'a mut self, entry: AnyKey<'a>) -> Option<StoredKey<'a>> {
         let cold = match entry.value {
             Stored::Warm(value) => return Some(entry.with(value)),
+            Stored::Compressed(compressed) => {
+                let value = self.expanded.insert(compressed.expand());
+                return Some(entry.with(value.as_value_ref()));
+            }
             Stored::Cold(cold) => cold,
         };
         if self.decoded.as_ref().is_none_or(|(last, _)| last != cold) {

@@ -93,6 +93,9 @@ fn stored(entry: &Entry) -> StoredKey<'_> {
 
 /// Appends the commands that create a small value. Returns false, without output, for a large or cold one.
 fn write_whole(entry: &Entry, out: &mut Vec<u8>) -> bool {
+    if let Some(compressed) = entry.compressed() {
+        return write_whole(&entry.with_value(compressed.expand()), out);
+    }
     if entry.cold().is_some() || entry.has_parts() {
         return false;
     }
@@ -201,8 +204,8 @@ impl SlotExport {
                     break;
                 }
                 match entry {
-                    // It was spilled between two parts.
-                    Some(entry) if entry.cold().is_some() => {
+                    // It was spilled or compressed between two parts.
+                    Some(entry) if entry.is_encoded() => {
                         self.deferred.insert(key.clone());
                     }
                     Some(entry) if !write_part(&mut self.encoder, entry, at, out) => continue,

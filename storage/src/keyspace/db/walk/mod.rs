@@ -167,6 +167,18 @@ impl SnapshotWalk {
             Some(_) => &mut self.deferred,
         };
         let (start, mut at) = (out.len(), EncodeCursor::default());
+        if let Some(compressed) = entry.compressed() {
+            // The value is small, and its copy is gone after this visit, so it is saved at once.
+            let plain = entry.with_value(compressed.expand());
+            let stored = context.stored(&plain);
+            while !self
+                .encoder
+                .write(stored, &mut at, &mut { usize::MAX }, out)
+            {}
+            *budget = budget.saturating_sub(usize::from(compressed.plain_length()) + entry.size());
+            entry.set_generation(context.generation);
+            return Visit::Saved;
+        }
         if self
             .encoder
             .write(context.stored(entry), &mut at, budget, out)

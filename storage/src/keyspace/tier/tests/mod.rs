@@ -215,9 +215,13 @@ fn a_series_takes_no_more_of_the_tier_than_of_memory_and_keeps_its_encoding() {
         let memory = series.memory(0);
         let entry = |value| Entry::new(b"series", value, None, Default::default());
         let (before, mut bytes) = (entry(Value::TimeSeries(series)), Vec::new());
-        record::encode(&before, before.value().unwrap(), &mut bytes);
+        record::encode_value(
+            before.value().unwrap(),
+            before.string_encoding(),
+            &mut bytes,
+        );
         assert!(bytes.len() <= memory, "{} for {memory}", bytes.len());
-        assert!(dump(&entry(record::decode(&bytes).unwrap())) == dump(&before));
+        assert!(dump(&entry(record::decode_value(&bytes).unwrap())) == dump(&before));
     }
 }
 

@@ -16,9 +16,9 @@ mod listpack;
 use std::hash::{DefaultHasher, Hasher};
 
 use super::Id;
-use crate::keyspace::entry::canonical_int;
 use crate::primitives::compaction::{Compact, Compactor};
 use crate::primitives::cow_box::CowBox;
+use crate::primitives::integer::canonical_int;
 use crate::primitives::varint;
 use crate::types::node_deque;
 use crate::{Blob, Kind, StrRef};

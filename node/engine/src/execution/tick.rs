@@ -89,10 +89,7 @@ impl Engine {
         self.core
             .stats
             .tick_diagnosis(&self.core.keyspace.dbs, self.core.keyspace.now_ms);
-        self.core
-            .node
-            .persistence
-            .set_changes(self.core.keyspace.changes.total);
+        self.core.publish_change_count();
     }
 
     /// Lets the node's report see the refusals that depend on the state of this thread.
@@ -168,6 +165,13 @@ impl Engine {
 }
 
 impl Core {
+    /// Publishes the number of changes, by which other threads tell whether the last snapshot is current. Imported and
+    /// replicated writes must be counted before they are confirmed, or a migration could omit their snapshot.
+    pub(super) fn publish_change_count(&self) {
+        let changes = self.keyspace.changes.total;
+        self.node.persistence.set_changes(changes);
+    }
+
     /// Publishes whether the node has keys, which determines whether it may join a cluster or group.
     pub fn publish_has_keys(&self) {
         if let Some(cluster) = &self.node.cluster {

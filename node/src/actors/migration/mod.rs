@@ -16,6 +16,7 @@ mod target_machine;
 mod tests;
 mod wire;
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io;
 use std::rc::Rc;
@@ -59,6 +60,8 @@ struct Transfers {
     shard: Addr<ShardActor>,
     bus: Bus,
     views: watch::Receiver<Arc<ClusterView>>,
+    /// The last attempt whose keys this node has written to a snapshot.
+    saved_import: Cell<Option<Attempt>>,
 }
 
 impl MigrationActor {
@@ -76,6 +79,7 @@ impl MigrationActor {
                 shard,
                 bus,
                 views,
+                saved_import: Cell::new(None),
             }),
             _exit_guard: exit_guard,
         }

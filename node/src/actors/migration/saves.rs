@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use almandine_cluster::id::NodeId;
+use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::Attempt;
 use almandine_cluster::version::Feature;
 use almandine_cluster::view::Verdict;
@@ -45,7 +46,7 @@ impl ShardSave {
             let (transfers, view) = (transfers.clone(), view.clone());
             tasks.spawn_local(async move {
                 let saved = if node == view.myself {
-                    save(&transfers.node, offset).await
+                    save(&transfers, attempt, offset).await
                 } else {
                     save_on_replica(&transfers, node, Message::Save(attempt, offset)).await
                 };
@@ -83,7 +84,8 @@ fn members(view: &ClusterView) -> Vec<NodeId> {
 
 /// Waits until this node's files have the writes up to `offset`, all of which it has applied. Returns at once on a node
 /// without persistence.
-async fn save(node: &Node, offset: u64) -> Result<(), SaveFailed> {
+async fn save(transfers: &Transfers, attempt: Attempt, offset: u64) -> Result<(), SaveFailed> {
+    let node = &transfers.node;
     let requested = Some(Instant::now());
     let failures = node.persistence.lock().snapshot.failed;
     let mut is_snapshot_requested = false;
@@ -99,6 +101,7 @@ async fn save(node: &Node, offset: u64) -> Result<(), SaveFailed> {
             info!("This node has no persistence, so the imported keys are only in its memory");
             return Ok(());
         } else if state.saved_until >= requested {
+            transfers.saved_import.set(Some(attempt));
             return Ok(());
         } else if state.snapshot.failed > failures {
             return Err(SaveFailed);
@@ -166,6 +169,7 @@ async fn request_save(
 pub(super) async fn serve_primary(
     transfers: &Transfers,
     mut channel: Channel,
+    attempt: Attempt,
     offset: u64,
 ) -> io::Result<()> {
     let node = &transfers.node;
@@ -174,7 +178,7 @@ pub(super) async fn serve_primary(
         while node.replication.role_status().is_link_down || node.journal.offset() < offset {
             sleep(CHECK_INTERVAL).await;
         }
-        save(node, offset).await
+        save(transfers, attempt, offset).await
     });
     loop {
         match timeout(KEEPALIVE_INTERVAL, &mut saving).await {
@@ -194,7 +198,7 @@ pub(super) async fn save_after_changes(transfers: Rc<Transfers>) {
         let view = views.borrow_and_update().clone();
         if before.is_current
             && !Arc::ptr_eq(&before.topology, &view.topology)
-            && has_inherited_keys(&before, &view)
+            && has_inherited_keys(&before, &view, saved_slots(&transfers, &before))
         {
             request_snapshot(&transfers.node);
         }
@@ -202,7 +206,21 @@ pub(super) async fn save_after_changes(transfers: Rc<Transfers>) {
     }
 }
 
-fn has_inherited_keys(before: &ClusterView, view: &ClusterView) -> bool {
+/// Returns the slots of a migration in `view` whose keys are in this node's snapshot exactly as they are in its memory.
+///
+/// Another snapshot would write the same keys again, so leaving it out loses nothing in a crash. The count of changes is
+/// recent enough to tell: the primary publishes it with each imported batch and a replica with each part of the stream,
+/// both before they confirm those writes, and the owner changes only after that confirmation. A full resync counts no
+/// changes, but requires its own snapshot.
+fn saved_slots<'a>(transfers: &Transfers, view: &'a ClusterView) -> Option<&'a SlotSet> {
+    let attempt = transfers.saved_import.get()?;
+    let migration = view.topology.migrations().running(attempt)?;
+    let files = &transfers.node.persistence;
+    let saved_changes = files.lock().saved_changes;
+    (files.changes() <= saved_changes).then_some(&migration.slots)
+}
+
+fn has_inherited_keys(before: &ClusterView, view: &ClusterView, saved: Option<&SlotSet>) -> bool {
     let id = |it: &ClusterView| it.topology.member(it.myself).map(|member| member.shard);
     let (Some(old), Some(new)) = (before.own_shard(), view.own_shard()) else {
         return false;
@@ -212,6 +230,9 @@ fn has_inherited_keys(before: &ClusterView, view: &ClusterView) -> bool {
     }
     let mut gained = new.slots.clone();
     gained.subtract(&old.slots);
+    if let Some(saved) = saved {
+        gained.subtract(saved);
+    }
     let (mut owners, remaining) = (before.topology.shards().values(), members(view));
     owners.any(|it| !it.slots.is_disjoint(&gained))
         || members(before).iter().any(|it| !remaining.contains(it))

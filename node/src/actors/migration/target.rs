@@ -42,7 +42,7 @@ pub(super) async fn accept(transfers: &Rc<Transfers>, incoming: Incoming) -> io:
         .await?
         .map_err(io::Error::other)?;
     if let Some(offset) = save_offset {
-        return saves::serve_primary(transfers, channel, offset).await;
+        return saves::serve_primary(transfers, channel, attempt, offset).await;
     }
     // Keep the connection open until the attempt has ended. Otherwise the source would report a lost connection, hiding
     // the target's actual error.

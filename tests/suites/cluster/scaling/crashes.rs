@@ -1,8 +1,8 @@
 //! Keys that were on disk stay on disk while slots move and nodes are replaced. The hash tag `{b}` is in the moving slots.
 
 use almandine_tests::cluster::{Cluster, Plan};
-use almandine_tests::process::{Directory, TestNode};
-use almandine_tests::resp::Value;
+use almandine_tests::process::{Directory, LinkFault, TestNode};
+use almandine_tests::resp::{Value, info_field};
 use almandine_tests::scaling::Stage;
 
 use super::fixture::*;
@@ -27,6 +27,12 @@ fn saved_keys(cluster: &Cluster, number: usize) -> Value {
     node.client().line("DBSIZE").expect("the node replies")
 }
 
+fn completed_saves(cluster: &Cluster, number: usize) -> u64 {
+    let info = cluster.call(number, "INFO persistence").text();
+    let saves = info_field(&info.unwrap_or_default(), "rdb_saves").and_then(|it| it.parse().ok());
+    saves.expect("INFO has the number of saves")
+}
+
 /// Makes a node's snapshots fail: the file cannot be renamed over a directory.
 fn break_snapshots(cluster: &Cluster, number: usize) {
     let path = cluster.dir(number).path("dump.rdb");
@@ -47,6 +53,41 @@ fn the_targets_nodes_save_the_keys_before_the_pause() {
         }
         cluster.release_migration(TARGET);
         cluster.wait_for_success(&id);
+    }
+}
+
+#[test]
+fn the_targets_nodes_save_unchanged_keys_only_once() {
+    let cluster = two_shards(1, &SNAPSHOTS);
+    cluster.fill("{b}", 0..KEYS);
+    save_all(&cluster);
+    let saves = || [TARGET, TARGET_REPLICA].map(|it| completed_saves(&cluster, it));
+    let before = saves();
+    cluster.migrate(TARGET, MOVING);
+    // SAVE succeeds only after any snapshot that the change of owner has started.
+    save_all(&cluster);
+    assert_eq!(saves(), before.map(|it| it + 2));
+}
+
+#[test]
+fn a_key_that_arrives_after_the_targets_snapshot_is_saved_once_the_owner_has_changed() {
+    let cluster = two_shards(1, &SNAPSHOTS);
+    cluster.fill("{b}", 0..KEYS);
+    save_all(&cluster);
+    let before = completed_saves(&cluster, TARGET);
+    // The migration waits for the target's replica, which receives nothing meanwhile.
+    cluster.block_client_port(TARGET, LinkFault::Silent);
+    let id = cluster.import(TARGET, MOVING);
+    cluster.wait("the target's first snapshot", |it| {
+        completed_saves(it, TARGET) > before
+    });
+    cluster.call_ok(SOURCE, "SET {b}:late 1");
+    cluster.heal();
+    cluster.wait_for_success(&id);
+    for number in [TARGET, TARGET_REPLICA] {
+        cluster.wait("a snapshot with the late key", |it| {
+            saved_keys(it, number) == Value::Integer(KEYS as i64 + 1)
+        });
     }
 }
 

@@ -135,6 +135,7 @@ impl Engine {
         self.core.keyspace.changes.writes = Some(writes);
         self.core.set_now(now.ms);
         self.blocked_clients().serve_ready();
+        self.core.publish_change_count();
         outcome
     }
 

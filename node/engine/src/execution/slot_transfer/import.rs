@@ -219,14 +219,12 @@ impl Engine {
         }
         let mut session = Session::internal();
         session.db = db;
-        if self.core.has_tier() {
-            let import = self.slot_transfers.import(&mut self.core, attempt)?;
-            session.cold_reads = std::mem::take(&mut import.reads);
-            self.core.read_ahead(&[], requests, &mut session);
-            if !session.cold_reads.are_done() {
-                import.reads = session.cold_reads;
-                return Ok(None);
-            }
+        if self.core.has_tier()
+            && self
+                .read_ahead_for_import(attempt, requests, &mut session)?
+                .is_none()
+        {
+            return Ok(None);
         }
         // As on a replica, nothing expires and the commands are journalled unchanged.
         self.core.record_expired();
@@ -267,6 +265,7 @@ impl Engine {
         });
         self.core.keyspace.changes.writes = writes;
         self.core.set_now(now.ms);
+        self.core.publish_change_count();
         outcome.map_err(|error: ReplayError| {
             TransferError::Permanent(format!("on the target, {error}"))
         })?;
@@ -274,6 +273,23 @@ impl Engine {
         let import = self.slot_transfers.import(&mut self.core, attempt)?;
         (import.written.offset, import.db) = (offset, session.db);
         import.bytes += requests.buffer.len() as u64;
+        Ok(Some(()))
+    }
+
+    /// Reads the cold values that `requests` need into `session`. Returns `None` while the reads are running.
+    fn read_ahead_for_import(
+        &mut self,
+        attempt: Attempt,
+        requests: Requests<'_>,
+        session: &mut Session,
+    ) -> TransferStep<()> {
+        let import = self.slot_transfers.import(&mut self.core, attempt)?;
+        session.cold_reads = std::mem::take(&mut import.reads);
+        self.core.read_ahead(&[], requests, session);
+        if !session.cold_reads.are_done() {
+            import.reads = std::mem::take(&mut session.cold_reads);
+            return Ok(None);
+        }
         Ok(Some(()))
     }
 
@@ -294,6 +310,7 @@ impl Engine {
         if let Err(error) = &loaded {
             warn!(reason = %error.text_bytes().escape_ascii(), "A function library of the migration's source was not imported");
         } else {
+            self.core.keyspace.changes.total += 1;
             // The library may have been deleted cluster-wide since the source sent it; if so, delete it again.
             self.settings.recheck_libraries();
         }

@@ -143,11 +143,13 @@ impl<'a> Planner<'a> {
         let (whole, others): (Vec<_>, Vec<_>) = owned
             .iter()
             .partition(|&slot| homes.database_in(slot).is_some());
+        // A target with snapshots saves all its keys for each migration, so the partial batch goes first, while it has few.
+        let batch = (excess - 1) % BATCH_SLOTS + 1;
         // A whole database moves only if it must, and then first and alone: every target still has room for slots, so
         // the next one is tried if this one cannot hold it.
         let slots = match excess > others.len() {
             true => &whole[..1],
-            false => &others[others.len() - excess.min(deficit).min(BATCH_SLOTS)..],
+            false => &others[others.len() - batch.min(deficit)..],
         };
         let count = slots.len();
         self.report_step(format!(

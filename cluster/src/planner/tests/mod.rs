@@ -84,6 +84,21 @@ fn growth_moves_each_slot_once() {
 }
 
 #[test]
+fn growth_moves_the_partial_batches_first() {
+    let mut fleet = Fleet::new(4, 3, 0);
+    fleet.declare(4, 0);
+    let mut batches = Vec::new();
+    while fleet.moved_slots < SLOTS / 4 {
+        let before = fleet.moved_slots;
+        fleet.step();
+        if fleet.moved_slots > before {
+            batches.push(fleet.moved_slots - before);
+        }
+    }
+    assert_eq!(batches, [342, 341, 341, 1024, 1024, 1024]);
+}
+
+#[test]
 fn shrinking_empties_the_shard_whose_nodes_drain() {
     let mut fleet = Fleet::new(8, 4, 1);
     fleet.drain(node(0));

@@ -21,6 +21,9 @@ const NATURAL_ALIGN: usize = 8;
 #[global_allocator]
 static ALLOCATOR: Counting<Mimalloc> = Counting(Mimalloc);
 
+// `configure` applies `disable-thp` later, and reports a failure.
+almandine_platform::start_without_huge_pages!();
+
 /// A mimalloc wrapper that uses the aligned API only when required. Aligned allocation cannot extend a page of small
 /// blocks and falls back to a larger size class, which costs time and up to 20% of memory.
 #[derive(Debug)]
@@ -185,6 +188,16 @@ mod tests {
         purge();
         assert!(resident() + (64 << 20) < before);
         drop(kept);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_process_starts_without_huge_pages() {
+        let mappings = std::fs::read_to_string("/proc/self/smaps").unwrap();
+        let lines = mappings.lines();
+        for size in lines.filter_map(|line| line.strip_prefix("AnonHugePages:")) {
+            assert_eq!(size.trim(), "0 kB");
+        }
     }
 
     #[test]

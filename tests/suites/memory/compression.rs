@@ -94,7 +94,9 @@ fn a_database_stays_near_its_limit_while_the_dictionary_is_trained() {
         (0..3000).map(|it| format!("SET {it} {}", record(it))),
     );
     let large = "x".repeat(200_000);
-    send(&node, (0..200).map(|it| format!("SET large{it} {large}")));
+    for key in 0..200 {
+        ok(&node, &format!("SET large{key} {large}"));
+    }
     assert!(figure(&node, "used_memory_peak") < 24 << 20);
 }
 

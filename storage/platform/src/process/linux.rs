@@ -15,8 +15,6 @@ use crate::check;
 ///
 /// A static glibc is made to ignore `nsswitch.conf`. It would load the host's NSS modules, and those of systemd crash it.
 pub fn prepare() {
-    // Huge pages would round up what is allocated before `disable-thp` is known. Applying that parameter reports a failure.
-    let _ = allow_huge_pages(false);
     crate::signals::emulate_defaults_for_init();
     #[cfg(target_env = "gnu")]
     if cfg!(target_feature = "crt-static") {

@@ -16,6 +16,23 @@ pub use system::*;
 #[cfg(unix)]
 pub use unix::*;
 
+/// Keeps huge pages from rounding up the first allocations of the program that invokes it. The heap is first used before
+/// `main`, so this defines a constructor, which precedes that of mimalloc with its priority of 101.
+#[macro_export]
+macro_rules! start_without_huge_pages {
+    () => {
+        #[cfg(target_os = "linux")]
+        #[used]
+        #[unsafe(link_section = ".init_array.00100")]
+        static DISABLE_HUGE_PAGES: extern "C" fn() = {
+            extern "C" fn disable() {
+                let _ = $crate::process::allow_huge_pages(false);
+            }
+            disable
+        };
+    };
+}
+
 /// CPU time consumed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CpuTime {

@@ -81,8 +81,8 @@ simulations! {
     fn random_schedules_keep_their_promises_and_converge() {
         pass("schedules --count 200");
         pass("schedules --count 40 --tier");
-        pass("schedules --seed 200 --count 20 --compress");
-        pass("schedules --seed 220 --count 10 --tier --compress");
+        pass("schedules --count 20 --compress");
+        pass("schedules --count 10 --tier --compress");
     }
 
     fn each_mode_keeps_its_promises_in_every_layout_and_with_all_files() {

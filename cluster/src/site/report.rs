@@ -237,6 +237,7 @@ impl Report {
                 seeds: seeds(),
             });
         };
+        // S6 and P5 in `docs/site-safety.md`: the higher epoch decides, and this site takes the role that it leaves.
         if theirs.epoch > site.epoch {
             return Some(SiteChange::Adopt {
                 epoch: theirs.epoch,

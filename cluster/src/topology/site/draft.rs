@@ -240,6 +240,7 @@ impl Draft {
     }
 
     fn promote(&mut self, is_forced: bool, at_ms: u64) -> Result<(), SiteRefusal> {
+        // P1 in `docs/site-safety.md`: a slot without a claim may lack keys of any age.
         if !is_forced {
             self.standby_mut()?.require_synced_slots()?;
         }

@@ -5,7 +5,8 @@
 //!                └────────────▶ Aborted ◀───────────┘
 //! ```
 //!
-//! Writes resume only through an entry, so the order of the log decides between an abort and the last confirmation.
+//! Writes resume only through an entry, so the order of the log decides between an abort and the last confirmation. S1
+//! to S6 are the steps of the safety argument in `docs/site-safety.md`.
 
 use std::collections::BTreeSet;
 
@@ -98,7 +99,10 @@ impl Draft {
         let site = self.site_mut()?;
         site.require_synced_slots()?;
         let switch = &mut site.switch;
-        if (switch.number, &switch.stage) != (number, stage) || !switch.is_running() || !is_stable {
+        // S5: after an abort, writes have resumed, so a confirmation that was on its way no longer holds.
+        let is_current = switch.is_running() && switch.number == number && switch.stage == *stage;
+        // S1: keys that move between two shards could arrive in a stream after its confirmation.
+        if !is_current || !is_stable {
             return Err(SiteRefusal::Stale);
         }
         switch.confirmed.insert(shard);
@@ -109,6 +113,7 @@ impl Draft {
             switch.enter(number, SwitchStage::Draining);
             return Ok(());
         }
+        // S6: this entry ends the site's writes for good, and only its epoch lets the other site begin.
         let epoch = site.epoch.saturating_add(1);
         if site.peer.is_foreign() {
             return self.take_role(epoch, SiteRole::Detached, SiteCause::Switch, at_ms);

@@ -1,92 +1,112 @@
 //! A primary's part in keeping two sites in step: it journals the markers for the standby, and stops its stream for a
-//! switch.
+//! switch. S2, P3 and the like are steps of the safety argument in `docs/site-safety.md`.
 
 use almandine_cluster::site::Marker;
-use almandine_cluster::topology::Site;
 
 use super::own_writes::Writer;
 use super::snapshot::has_postponed_clients;
 use super::{Core, Engine};
 use crate::clients::pause::{FOREVER_MS, PauseScope, Purpose};
-use crate::cluster::DrainState;
+use crate::cluster::{ClusterView, DrainState};
 
 /// The standby's primary cannot ask its own replicas, because it must not add to the stream.
 const GETACK: &[&[u8]] = &[b"REPLCONF", b"GETACK", b"*"];
 
+/// Whether the shard may add writes to its stream.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum Flow {
+    #[default]
+    Open,
+    /// Writers are paused, but work that began earlier may still write.
+    Stopped,
+    /// That work has ended too, and the stream ends with [`GETACK`].
+    Sealed,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct SiteStream {
+    /// `None` unless this node is a primary of an active site.
     marker: Option<Marker>,
-    /// No migrated key may be deleted until `marker` is journalled.
+    /// P3: no migrated key may be deleted until `marker` is journalled.
     pub(super) is_marker_due: bool,
-    is_stopped: bool,
-    /// Whether the stopped stream ends with [`GETACK`].
-    is_sealed: bool,
+    flow: Flow,
+}
+
+/// Whether the primary with this view must not accept writes.
+fn must_stop(view: &ClusterView) -> bool {
+    let shard = view.shard_id();
+    let holds_data = shard.is_some_and(|shard| view.topology.holds_data(shard));
+    let Some(site) = view.topology.site().filter(|_| holds_data) else {
+        return false;
+    };
+    // S6: one of two voters may serve after a restart without knowing how far a switch has come.
+    let may_have_yielded = !view.is_current && site.switch.is_running();
+    // S2: this holds from `Draining` on, also on a node that has just been promoted or restarted.
+    site.stops_writes() || may_have_yielded
+}
+
+/// Whether two markers tell a standby the same. A new version alone does not.
+fn announce_the_same(old: &Marker, new: &Marker) -> bool {
+    old.site_epoch == new.site_epoch && old.claim.slots == new.claim.slots
 }
 
 impl SiteStream {
     /// Applies a change of the view or of the role.
     #[cold]
     pub(super) fn refresh(&mut self, core: &Core) {
-        let view = core
-            .cluster
-            .cluster_view()
-            .filter(|_| !core.node.replication.is_replica());
+        let is_replica = core.node.replication.is_replica();
+        let view = core.cluster.cluster_view().filter(|_| !is_replica);
         let marker = view.and_then(|view| Marker::of(&view.topology, view.myself));
-        let [new, old] = [&marker, &self.marker].map(|marker| {
-            marker
-                .as_ref()
-                .map(|marker| (marker.site_epoch, &marker.claim.slots))
-        });
-        if new != old {
-            self.is_marker_due =
-                new.is_some_and(|(_, slots)| !slots.is_empty() || core.keyspace.key_count() > 0);
-        }
-        self.marker = marker;
-        let is_stopped = view.is_some_and(|view| {
-            let holds_data = view
-                .shard_id()
-                .is_some_and(|shard| view.topology.holds_data(shard));
-            // One of two voters may serve after a restart without knowing how far a switch has come.
-            let may_have_yielded = |site: &Site| !view.is_current && site.switch.is_running();
-            holds_data
-                && view
-                    .topology
-                    .site()
-                    .is_some_and(|site| site.stops_writes() || may_have_yielded(site))
-        });
-        if std::mem::replace(&mut self.is_stopped, is_stopped) == is_stopped {
-            return;
-        }
-        self.is_sealed = false;
+        self.replace_marker(marker, core);
+
+        let is_stopped = self.flow != Flow::Open;
+        let stops = view.is_some_and(|view| must_stop(view));
         let pause = &core.node.pause;
-        match is_stopped {
-            true => pause.start(
+        if stops && !is_stopped {
+            // S5: the pause has no timeout, because only the log can tell whether this site is still the active one.
+            pause.start(
                 Purpose::SiteSwitch,
                 FOREVER_MS,
                 PauseScope::Writers,
                 core.steady_ms,
-            ),
-            false => pause.end(Purpose::SiteSwitch),
+            );
+            self.flow = Flow::Stopped;
+        } else if !stops && is_stopped {
+            pause.end(Purpose::SiteSwitch);
+            self.flow = Flow::Open;
         }
+    }
+
+    fn replace_marker(&mut self, marker: Option<Marker>, core: &Core) {
+        match (&self.marker, &marker) {
+            (Some(old), Some(new)) if announce_the_same(old, new) => {}
+            // A shard without slots or keys has nothing to claim and nothing to delete.
+            (_, Some(new)) => {
+                self.is_marker_due = !new.claim.slots.is_empty() || core.keyspace.key_count() > 0;
+            }
+            (_, None) => self.is_marker_due = false,
+        }
+        self.marker = marker;
     }
 
     #[cold]
     pub(super) fn journal_marker(&mut self, core: &mut Core) {
-        if let Some(marker) = &self.marker
-            && Writer::SiteMarker.may_write(core)
-        {
-            let changes = &mut core.keyspace.changes;
-            let is_first = changes
-                .writes
-                .as_ref()
-                .is_some_and(|writes| writes.bytes().is_empty());
-            changes.journal_unawaited(GETACK);
-            changes.journal_unawaited(&[b"PING", &marker.encode()]);
-            let writes = changes.writes.as_ref().filter(|_| is_first);
-            core.consistency.marker_end =
-                writes.map(|writes| core.node.journal.offset() + writes.bytes().len() as u64);
-            self.is_marker_due = false;
+        let Some(marker) = &self.marker else { return };
+        if !Writer::SiteMarker.may_write(core) {
+            return;
         }
+        let changes = &mut core.keyspace.changes;
+        let is_first = changes
+            .writes
+            .as_ref()
+            .is_some_and(|writes| writes.bytes().is_empty());
+        // P2: the standby claims the marker's slots only once its replicas have acknowledged the keys before it.
+        changes.journal_unawaited(GETACK);
+        changes.journal_unawaited(&[b"PING", &marker.encode()]);
+        let writes = changes.writes.as_ref().filter(|_| is_first);
+        core.consistency.marker_end =
+            writes.map(|writes| core.node.journal.offset() + writes.bytes().len() as u64);
+        self.is_marker_due = false;
     }
 }
 
@@ -97,24 +117,34 @@ impl Engine {
         self.site.journal_marker(&mut self.core);
     }
 
-    /// Returns whether no work is left that could write during a pause. If so, it ends the stream of a draining shard.
-    pub fn settle_for_site_switch(&mut self) -> bool {
-        let core = &mut self.core;
-        let is_quiet = !core.has_suspended_script()
+    /// S2: returns whether no work is left that could write during a pause.
+    pub fn is_quiet_for_site_switch(&self) -> bool {
+        let core = &self.core;
+        // Hidden keys belong to slots that have left, and deleting them adds to the stream.
+        let has_hidden_keys = core.keyspace.dbs.visible_len() as u64 != core.keyspace.key_count();
+        !core.has_suspended_script()
             && core.registries.migrating_keys.is_empty()
             && !has_postponed_clients(core)
-            && core.keyspace.dbs.visible_len() as u64 == core.keyspace.key_count();
-        let is_awaited = core
-            .cluster
-            .cluster_view()
-            .is_some_and(|view| view.drain_state() == Some(DrainState::Unconfirmed));
-        if is_quiet
-            && is_awaited
-            && Writer::SiteSeal.may_write(core)
-            && !std::mem::replace(&mut self.site.is_sealed, true)
-        {
-            core.keyspace.changes.journal_unawaited(GETACK);
+            && !has_hidden_keys
+    }
+
+    /// Ends the stream of a draining shard, once it is quiet.
+    pub fn seal_for_site_switch(&mut self) {
+        let view = self.core.cluster.cluster_view();
+        let is_awaited = view.and_then(|it| it.drain_state()) == Some(DrainState::Unconfirmed);
+        if !is_awaited || !Writer::SiteSeal.may_write(&self.core) {
+            return;
         }
-        is_quiet
+        assert_ne!(
+            self.site.flow,
+            Flow::Open,
+            "a draining primary has paused its writers"
+        );
+        if self.site.flow == Flow::Stopped && self.is_quiet_for_site_switch() {
+            // S3: the standby reports the end of the stream only once its replicas have acknowledged it, which this asks
+            // them to do. A second request would move that end.
+            self.core.keyspace.changes.journal_unawaited(GETACK);
+            self.site.flow = Flow::Sealed;
+        }
     }
 }

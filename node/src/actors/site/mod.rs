@@ -210,9 +210,14 @@ impl Pairing<'_> {
 
     fn decide(&mut self, polled: &ClusterView, site: &Site, poll: Result<&PollResult, &str>) {
         let node = self.node;
-        // The engine's own view, because its writes stop when it applies one.
-        let settle =
-            |engine: &mut Engine| (engine.settle_for_site_switch(), engine.core.cluster_view());
+        // The engine's own view, because its writes stop when it applies one (S2 in `docs/site-safety.md`).
+        let settle = |engine: &mut Engine| {
+            engine.seal_for_site_switch();
+            (
+                engine.is_quiet_for_site_switch(),
+                engine.core.cluster_view(),
+            )
+        };
         let ((is_quiet, Some(view)), _) = self.engine.in_batch(settle) else {
             return;
         };
@@ -307,7 +312,7 @@ async fn tend_switch(
         }
         match node.replication.is_replica() {
             true => node.request_fsync(),
-            false => drop(engine.in_batch(Engine::settle_for_site_switch)),
+            false => drop(engine.in_batch(Engine::seal_for_site_switch)),
         }
         sleep(URGENT).await;
     }

@@ -242,7 +242,7 @@ fn attach(call: &mut NodeCall<'_>, view: &ClusterView) -> CommandResult {
     let site = site.ok_or(CommandError::new(
         "WRONGNODE This deployment is not paired with that standby",
     ))?;
-    // After its confirmation, a shard that has failed over must not make the standby undo any write.
+    // S4 in `docs/site-safety.md`: after its confirmation, a shard that has failed over must not make the standby undo any write.
     let is_source = !site.is_standby()
         && is_named(4, site.epoch.to_string())
         && view

@@ -1,23 +1,24 @@
-//! Decides when values are compressed, and has the dictionaries trained on another thread.
+//! Decides when values are compressed, and when a dictionary is trained.
 //!
 //! - While memory is plentiful, a sweep compresses idle values now and then.
 //! - Near `maxmemory`, and while data is imported or restored, it compresses any value.
 //! - Eviction first asks [`make_room`], and evicts or refuses only if nearly nothing is left to compress.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc::{self, Receiver, TryRecvError};
+use std::sync::mpsc::TryRecvError;
 use std::time::Duration;
 
 use almandine_catalog::{Args, keys};
 use almandine_resources::buffers::{Account, MemoryCharge};
 use almandine_resources::memory;
-use almandine_storage::keyspace::compression::{self, Swept, Trained};
+use almandine_storage::keyspace::compression::{self, Swept};
 use tracing::info;
 
 use super::Core;
 use super::eviction::overshoot;
+use super::training::RunningTraining;
 use crate::commands::Command;
-use crate::node::effects::{DictionaryRequest, Effect};
+use crate::node::effects::Urgency;
 use crate::process::scheduler::{Priority, Work};
 
 /// Memory is short once less than `maxmemory` divided by this is free. That is before `status` warns of it.
@@ -38,8 +39,7 @@ const ALWAYS_KEYS_MAX: u64 = 1000;
 
 #[derive(Debug, Default)]
 pub(super) struct Compression {
-    /// Receives the result of the running training.
-    training: Option<Receiver<Trained>>,
+    training: Option<RunningTraining>,
     /// Keeps the memory of a training from evicting keys or refusing writes.
     training_charge: Option<MemoryCharge>,
     sweep: Option<Sweep>,
@@ -108,16 +108,19 @@ pub(super) fn tick(core: &mut Core, is_importing: bool) {
     dbs.set_expands_hot_values(!is_short);
     dbs.release_expansions();
     publish_saving(core);
-    exchange_trainings(core);
+    let is_loading = is_importing || core.registries.restore.is_held();
+    let urgency = if is_short || is_loading {
+        Urgency::Now
+    } else {
+        Urgency::WhenIdle
+    };
+    exchange_trainings(core, urgency);
     match core.params.value_compression {
         compression::Compression::Off => core.compression.sweep = None,
         compression::Compression::Always => core.keyspace.dbs.compress_everything(),
         // The loader compresses by itself.
         compression::Compression::On if !core.is_serving() => {}
-        compression::Compression::On => {
-            let is_loading = is_importing || core.registries.restore.is_held();
-            choose_sweep(core, is_short || is_loading);
-        }
+        compression::Compression::On => choose_sweep(core, urgency),
     }
 }
 
@@ -136,13 +139,13 @@ fn record_growth(core: &mut Core, divisor: usize) -> bool {
     true
 }
 
-fn choose_sweep(core: &mut Core, is_urgent: bool) {
+fn choose_sweep(core: &mut Core, urgency: Urgency) {
     record_growth(core, GROWTH_DIVISOR);
     let now = uptime(core);
     let (state, dbs) = (&mut core.compression, &mut core.keyspace.dbs);
     // A large request can need more than the memory that is free. Its search would never end if it kept starting over.
     let was_asked = std::mem::take(&mut state.was_asked);
-    if is_urgent {
+    if urgency == Urgency::Now {
         state.sweep = Some(Sweep::ForRoom);
     } else {
         state.sweep.take_if(|it| matches!(it, Sweep::ForRoom));
@@ -159,10 +162,13 @@ fn choose_sweep(core: &mut Core, is_urgent: bool) {
 }
 
 /// Applies a finished training, and starts one whose samples are complete.
-fn exchange_trainings(core: &mut Core) {
-    collect_training(core);
-    if !core.compression.is_training() {
-        start_training(core);
+fn exchange_trainings(core: &mut Core, urgency: Urgency) {
+    collect_training(core, urgency);
+    if !core.compression.is_training()
+        && let Some(training) = core.keyspace.dbs.take_training()
+    {
+        let running = RunningTraining::start(training, urgency, uptime(core), &core.node.effects);
+        core.compression.training = Some(running);
     }
     charge_training(core);
 }
@@ -175,11 +181,12 @@ fn charge_training(core: &mut Core) {
         .set(bytes);
 }
 
-fn collect_training(core: &mut Core) {
-    let Some(result) = &core.compression.training else {
+fn collect_training(core: &mut Core, urgency: Urgency) {
+    let Some(training) = &mut core.compression.training else {
         return;
     };
-    match result.try_recv() {
+    let now = Duration::from_millis(core.node.uptime_ms());
+    match training.poll(urgency, now, &core.node.effects) {
         Err(TryRecvError::Empty) => return,
         Err(TryRecvError::Disconnected) => core.keyspace.dbs.abandon_training(),
         Ok(trained) => {
@@ -191,22 +198,6 @@ fn collect_training(core: &mut Core) {
     core.compression.training = None;
 }
 
-fn start_training(core: &mut Core) {
-    let Some(training) = core.keyspace.dbs.take_training() else {
-        return;
-    };
-    let (result, receiver) = mpsc::channel();
-    core.compression.training = Some(receiver);
-    let request = DictionaryRequest { training, result };
-    let effects = &core.node.effects;
-    if effects.has_handler() {
-        effects.emit(Effect::TrainDictionary(Box::new(request)));
-    } else {
-        // Tools and the simulator have no other thread.
-        request.run();
-    }
-}
-
 pub(super) fn sweep_slice(core: &mut Core) {
     let Some(sweep) = core
         .compression
@@ -215,9 +206,9 @@ pub(super) fn sweep_slice(core: &mut Core) {
     else {
         return;
     };
-    let priority = match sweep {
-        Sweep::Idle { .. } => Priority::Low,
-        Sweep::ForRoom => Priority::Normal,
+    let (priority, urgency) = match sweep {
+        Sweep::Idle { .. } => (Priority::Low, Urgency::WhenIdle),
+        Sweep::ForRoom => (Priority::Normal, Urgency::Now),
     };
     let slice = core.start_slice(Work::Compression, priority);
     let (swept, continues) = loop {
@@ -231,7 +222,7 @@ pub(super) fn sweep_slice(core: &mut Core) {
         }
     };
     let slice_took = core.end_slice(&slice, continues);
-    exchange_trainings(core);
+    exchange_trainings(core, urgency);
     core.compression.sweep = match sweep {
         Sweep::ForRoom => continues.then_some(sweep),
         Sweep::Idle { took, used_before } if swept == Swept::Finished => {
@@ -258,7 +249,7 @@ pub(super) fn make_room(core: &mut Core, db: Option<usize>) -> Swept {
     }
     core.compression.was_asked |= db.is_none();
     record_growth(core, GROWTH_DIVISOR);
-    exchange_trainings(core);
+    exchange_trainings(core, Urgency::Now);
     let swept = core.keyspace.dbs.compress_for_room(db);
     charge_training(core);
     swept

@@ -57,6 +57,7 @@ pub mod stray_keys;
 mod tick;
 pub mod tier;
 mod timing;
+mod training;
 mod victim_pool;
 
 use std::cell::RefCell;

@@ -134,14 +134,23 @@ pub struct Rebind {
 /// The training of a dictionary. The command thread polls for the result.
 #[derive(Debug)]
 pub struct DictionaryRequest {
-    pub(crate) training: Training,
+    pub(crate) training: Arc<Training>,
+    pub urgency: Urgency,
     pub(crate) result: mpsc::Sender<Trained>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Urgency {
+    /// It must not take CPU time from clients.
+    WhenIdle,
+    /// Memory is short, or the host has had no idle time for it.
+    Now,
 }
 
 impl DictionaryRequest {
     /// Blocks for up to a second.
     pub fn run(self) {
-        // The node has stopped if this fails.
+        // This fails if another thread has finished the same training first, or the node has stopped.
         let _ = self.result.send(self.training.run());
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use actix::{Addr, System};
-use almandine_engine::node::effects::{DictionaryRequest, Effect};
+use almandine_engine::node::effects::{DictionaryRequest, Effect, Urgency};
 use tracing::warn;
 
 use super::NodeActor;
@@ -53,9 +53,8 @@ pub(super) struct Addresses {
 }
 
 fn train(request: DictionaryRequest) {
-    // Clients must not wait for it if it shares a core with the command thread.
-    if let Err(error) = almandine_platform::process::run_in_background() {
-        warn!(%error, "Cannot lower the priority of the thread that trains a compression dictionary");
+    if request.urgency == Urgency::WhenIdle {
+        almandine_platform::process::run_when_idle();
     }
     request.run();
 }

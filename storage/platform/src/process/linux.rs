@@ -115,7 +115,7 @@ impl ThreadTimes {
 /// up its time slice.
 pub fn disable_wakeup_preemption() {
     if may_set_priorities() {
-        set_batch_policy();
+        set_policy(libc::SCHED_BATCH);
     }
 }
 
@@ -145,6 +145,14 @@ pub fn run_in_background() -> io::Result<()> {
     Ok(())
 }
 
+/// Gives the calling thread only the CPU time that others leave, for good. On a busy host that is nearly none. Does nothing
+/// where systemd forbids this.
+pub fn run_when_idle() {
+    if may_set_priorities() {
+        set_policy(libc::SCHED_IDLE);
+    }
+}
+
 /// Returns whether scheduling system calls are safe to make. The seccomp filter of the packaged systemd units kills a
 /// process that makes one. A process cannot inspect its filter, so any service under seccomp skips the calls.
 fn may_set_priorities() -> bool {
@@ -153,11 +161,11 @@ fn may_set_priorities() -> bool {
     !(is_service && status().lines().any(|line| line == "Seccomp:\t2"))
 }
 
-fn set_batch_policy() {
-    // SAFETY: a zeroed `sched_param` is valid for SCHED_BATCH, and the call affects only this thread.
+fn set_policy(policy: libc::c_int) {
+    // SAFETY: a zeroed `sched_param` is valid for SCHED_BATCH and SCHED_IDLE, and the call affects only this thread.
     unsafe {
         let param: libc::sched_param = std::mem::zeroed();
-        libc::sched_setscheduler(0, libc::SCHED_BATCH, &raw const param);
+        libc::sched_setscheduler(0, policy, &raw const param);
     }
 }
 

@@ -168,6 +168,9 @@ pub fn segfault() -> ! {
 /// Only Linux has such a scheduling policy.
 pub fn disable_wakeup_preemption() {}
 
+/// Only Linux has a policy for this that cannot stop the thread altogether.
+pub fn run_when_idle() {}
+
 /// There are no transparent huge pages.
 pub fn allow_huge_pages(_: bool) -> io::Result<()> {
     Ok(())

@@ -90,7 +90,7 @@ pub struct Trained {
 }
 
 impl Training {
-    pub fn run(self) -> Trained {
+    pub fn run(&self) -> Trained {
         Trained {
             better: self.find_better(),
             number: self.number,

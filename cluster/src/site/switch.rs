@@ -212,9 +212,9 @@ impl SwitchProgress {
         };
         let fenced_nodes = local.shard().map(|shard| site.counterpart(shard));
         let mut shards = poll_result.shards.iter().flatten();
-        let are_all_fenced = shards.any(|shard| Some(&shard.nodes[..]) == fenced_nodes);
-        // S2: the sample must follow this stage's fence, on every node that the source could promote.
-        if fence != Fence::needed(site) || !are_all_fenced {
+        let has_no_other_node = shards.any(|shard| Some(&shard.nodes[..]) == fenced_nodes);
+        // S2: the sample must follow this stage's fence, and the source must have no node that the fence has missed.
+        if fence != Fence::needed(site) || !has_no_other_node {
             self.target = None;
             return Err("the nodes of the source are changing");
         }

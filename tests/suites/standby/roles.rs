@@ -206,6 +206,29 @@ fn a_quarantine_omits_the_deletions_of_a_migration_that_the_standby_has_missed()
 }
 
 #[test]
+fn a_marker_precedes_the_deletion_of_migrated_keys_even_during_a_pause() {
+    let [source, standby] = [(); 2].map(|()| Site::cluster(plan(), 2, 0, 0));
+    source.order(0, "SET {b}moved 1");
+    standby.follow(&source.host_port(0));
+    let aof = || source.files_in(0, "appendonlydir");
+    source.order(0, "SET {b}last 1");
+    source.order(0, "CLIENT PAUSE 600000 WRITE");
+    source.order(1, "CLUSTER MIGRATION IMPORT 3300 3300");
+    source.await_that("the migration", || {
+        source.call(1, "EXISTS {b}moved") == Value::Integer(1)
+    });
+    // This would make the old copies visible, so the node deletes them at once.
+    let import = format!("CLUSTER SETSLOT 3300 IMPORTING {}", source.id(1));
+    source.await_that("the import", || source.call(0, &import) == Value::ok());
+    source.await_that("the deletion", || aof().contains("uNLINK"));
+    let aof = aof();
+    let (_, after_last_write) = aof.split_once("{b}last").expect("the last write");
+    let (before_deletion, _) = after_last_write.split_once("uNLINK").expect("the deletion");
+    assert!(before_deletion.contains("ALS1"), "{before_deletion}");
+    source.order(0, "CLIENT UNPAUSE");
+}
+
+#[test]
 fn a_source_that_returns_with_older_files_does_not_roll_the_standby_back() {
     let [mut source, mut standby] = [(); 2].map(|()| Site::group(plan(), 1));
     standby.allow_warning("the source has lost writes");

@@ -113,7 +113,7 @@ impl Draft {
             switch.enter(number, SwitchStage::Draining);
             return Ok(());
         }
-        // S6: this entry ends the site's writes for good, and only its epoch lets the other site begin.
+        // S6: the old site's writes cannot resume after this entry, and only its epoch lets the new site begin.
         let epoch = site.epoch.saturating_add(1);
         if site.peer.is_foreign() {
             return self.take_role(epoch, SiteRole::Detached, SiteCause::Switch, at_ms);

@@ -92,22 +92,26 @@ impl SiteStream {
     #[cold]
     pub(super) fn journal_marker(&mut self, core: &mut Core) {
         let Some(marker) = &self.marker else { return };
-        if !Writer::SiteMarker.may_write(core) {
-            return;
+        if Writer::SiteMarker.may_write(core) {
+            append_marker(core, marker);
+            self.is_marker_due = false;
         }
-        let changes = &mut core.keyspace.changes;
-        let is_first = changes
-            .writes
-            .as_ref()
-            .is_some_and(|writes| writes.bytes().is_empty());
-        // P2: the standby claims the marker's slots only once its replicas have acknowledged the keys before it.
-        changes.journal_unawaited(GETACK);
-        changes.journal_unawaited(&[b"PING", &marker.encode()]);
-        let writes = changes.writes.as_ref().filter(|_| is_first);
-        core.consistency.marker_end =
-            writes.map(|writes| core.node.journal.offset() + writes.bytes().len() as u64);
-        self.is_marker_due = false;
     }
+}
+
+/// A marker may be repeated at any time.
+pub(super) fn append_marker(core: &mut Core, marker: &Marker) {
+    let changes = &mut core.keyspace.changes;
+    let is_first = changes
+        .writes
+        .as_ref()
+        .is_some_and(|writes| writes.bytes().is_empty());
+    // P2: the standby claims the marker's slots only once its replicas have acknowledged the keys before it.
+    changes.journal_unawaited(GETACK);
+    changes.journal_unawaited(&[b"PING", &marker.encode()]);
+    let writes = changes.writes.as_ref().filter(|_| is_first);
+    core.consistency.marker_end =
+        writes.map(|writes| core.node.journal.offset() + writes.bytes().len() as u64);
 }
 
 impl Engine {

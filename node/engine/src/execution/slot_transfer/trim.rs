@@ -4,14 +4,14 @@
 //! The deletions are journalled as UNLINK, which any replica or AOF reader understands. Clients are not notified,
 //! because the keys still exist on their owner.
 
-use almandine_cluster::site::TRIM_TAG;
+use almandine_cluster::site::{Marker, TRIM_TAG};
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_storage::Removed;
 
 use super::SlotTransfers;
 use crate::cluster::ClusterView;
-use crate::execution::Core;
 use crate::execution::own_writes::Writer;
+use crate::execution::{Core, site};
 use crate::node::replication_id;
 use crate::process::scheduler::{Priority, Work};
 
@@ -67,6 +67,13 @@ impl SlotTransfers {
             has_left || view.routing.owns(*slot) || view.routing.is_migrating_or_importing(*slot)
         };
         let mut exposed = Trim::new(&previous.slots.into_iter().filter(is_exposed).collect());
+        if !exposed.is_done()
+            && Writer::UrgentTrim.may_write(core)
+            && let Some(marker) = Marker::of(&view.topology, view.myself)
+        {
+            // P3 in `docs/site-safety.md`. A pause may have held back the marker, and it does not hold these deletions.
+            site::append_marker(core, &marker);
+        }
         while !exposed.is_done() && Writer::UrgentTrim.may_write(core) {
             trim_slice(core, &mut exposed);
         }

@@ -153,7 +153,7 @@ impl Step<'_> {
         }
         // Poll, because the lease is granted and an incomplete dataset is accepted elsewhere, in either order.
         if self.driver.awaits_seeds()
-            || matches!(self.driver.role(), None | Some(DataRole::Standby))
+            || matches!(self.driver.role(), None | Some(DataRole::Unassigned))
         {
             self.update_role();
         }

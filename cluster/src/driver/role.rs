@@ -14,7 +14,7 @@ pub enum DataRole {
     ExternalReplica(SyncSource),
     Replica(SyncSource),
     /// No role is assigned yet.
-    Standby,
+    Unassigned,
 }
 
 impl DataRole {
@@ -78,15 +78,18 @@ impl Roles {
                     DataRole::ExternalReplica(SyncSource { host, port, epoch })
                 }
             },
-            Assignment::Replica { epoch, primary } => primary.ip.map_or(DataRole::Standby, |ip| {
-                let (host, port) = (ip.to_string(), primary.port_for(host.replicates_over_tls()));
-                DataRole::Replica(SyncSource { host, port, epoch })
-            }),
-            Assignment::Primary { .. } | Assignment::Standby => DataRole::Standby,
+            Assignment::Replica { epoch, primary } => {
+                primary.ip.map_or(DataRole::Unassigned, |ip| {
+                    let (host, port) =
+                        (ip.to_string(), primary.port_for(host.replicates_over_tls()));
+                    DataRole::Replica(SyncSource { host, port, epoch })
+                })
+            }
+            Assignment::Primary { .. } | Assignment::Unassigned => DataRole::Unassigned,
         };
         // The cluster-wide settings may have changed while this node was down.
         let has_settings = machine.topology().settings().revision == 0 || machine.is_current();
-        let may_start = has_settings && (role != DataRole::Standby || !is_sole_primary);
+        let may_start = has_settings && (role != DataRole::Unassigned || !is_sole_primary);
         // In cluster mode the epoch also rises when the shard receives slots. A new epoch alone is therefore not sent
         // as a role change, which would abort a running script.
         let is_cluster = machine.identity().group.is_none();

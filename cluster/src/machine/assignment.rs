@@ -14,8 +14,8 @@ pub enum Assignment {
     },
     /// Replicate from the shard's primary.
     Replica { epoch: u64, primary: Address },
-    /// Accept no writes and replicate from no node.
-    Standby,
+    /// No role yet: accept no writes and replicate from no node.
+    Unassigned,
 }
 
 impl Machine {
@@ -25,7 +25,7 @@ impl Machine {
         let role = topology.role(self.local.id());
         let shard = role.and_then(Role::shard);
         let Some(shard) = shard.and_then(|shard| topology.shards().get(&shard)) else {
-            return Assignment::Standby;
+            return Assignment::Unassigned;
         };
         let epoch = shard.epoch;
         if shard.primary == self.local.id() {
@@ -40,7 +40,7 @@ impl Machine {
                     .and_then(Role::shard)
                     .is_some_and(|id| topology.holds_data(id));
             return match is_outside_group || awaits_counterpart {
-                true => Assignment::Standby,
+                true => Assignment::Unassigned,
                 false => Assignment::Primary {
                     epoch,
                     external_primary: shard.external_primary.clone(),
@@ -63,7 +63,7 @@ impl Machine {
                 epoch,
                 primary: primary.address.clone(),
             },
-            None => Assignment::Standby,
+            None => Assignment::Unassigned,
         }
     }
 }

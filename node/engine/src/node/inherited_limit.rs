@@ -79,7 +79,7 @@ impl Node {
                     );
                 }
             }
-            RoleMessage::BecomePrimary | RoleMessage::StandBy => {}
+            RoleMessage::BecomePrimary | RoleMessage::Unassigned => {}
         }
     }
 

@@ -33,7 +33,7 @@ pub enum RoleMessage {
         port: u16,
     },
     /// Become a replica whose primary is not known yet.
-    StandBy,
+    Unassigned,
 }
 
 /// The command thread state that a role change modifies.
@@ -53,7 +53,7 @@ impl RoleChange<'_> {
         match message {
             RoleMessage::BecomePrimary => self.promote(),
             RoleMessage::FollowPrimary { host, port } => self.become_replica(host, *port),
-            RoleMessage::StandBy => self.become_replica(Upstream::UNKNOWN, 0),
+            RoleMessage::Unassigned => self.become_replica(Upstream::UNKNOWN, 0),
         }
     }
 

@@ -57,9 +57,9 @@ impl LocalEngine {
 impl ShardActor {
     pub(super) fn change_role(&self, message: &RoleMessage) {
         self.engine.in_batch(|engine| engine.change_role(message));
-        // Writes paused during a failover resume once the new primary is known. `StandBy` makes this node a replica
-        // whose primary is not known yet.
-        if *message != RoleMessage::StandBy {
+        // Writes paused during a failover resume once the new primary is known. `Unassigned` makes this node a
+        // replica whose primary is not known yet.
+        if *message != RoleMessage::Unassigned {
             self.node.pause.end(Purpose::Promotion);
         }
     }

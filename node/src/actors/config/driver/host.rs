@@ -162,9 +162,9 @@ impl ClusterDriver {
                 info!(host, port, epoch, "This node is now a replica");
                 RoleMessage::FollowPrimary { host, port }
             }
-            DataRole::Standby => {
+            DataRole::Unassigned => {
                 info!("Waiting for the cluster to confirm this node's role");
-                RoleMessage::StandBy
+                RoleMessage::Unassigned
             }
         }));
         self.record_demotion(before.as_ref());

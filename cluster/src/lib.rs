@@ -10,18 +10,27 @@
 //!                       │    ▼                                        │
 //!                       │ view/   routing; NODES, SLOTS, SHARDS, INFO │
 //!                       └─────────────────────────────────────────────┘
+//! ```
 //!
-//!   failover/       a second, time-driven state machine: failure detection, leases and replica promotion
-//!   driver/         connects the state machines, for the node and for the simulator
-//!   planner/        the next steps toward the numbers of shards and replicas set with CLUSTER LAYOUT
-//!   version.rs      which log entries all members support
-//!   bootstrap/      when a new node joins its peers, and when a new group accepts its first write
-//!   dataset.rs      which data a node holds, and what it must back up before a resync
-//!   history.rs      replication IDs
-//!   location.rs     regions and zones
-//!   switchover.rs   FAILOVER in a replication group
-//!   site/           a standby site: pairing, lag and planned switches
-//!   duplicates.rs   two processes with one node ID
+//! Each folder uses only those below it:
+//!
+//! ```text
+//!   driver/       connects the state machines, for the node and for the simulator
+//!   bootstrap/    when a new node joins its peers, and when a new group accepts its first write
+//!   machine/      the state machine that is drawn above
+//!   bus/          the messages between nodes; detects two processes with one node ID
+//!   site/         a standby site: pairing, lag and planned switches
+//!   health/       the verdict on a deployment, its defects and its incidents
+//!   failover/     a second, time-driven state machine: failure detection, leases and replica promotion
+//!   planner/      the next steps toward the numbers of shards and replicas set with CLUSTER LAYOUT
+//!   raft/         the Raft log, and its records in the metadata store
+//!   provenance/   where a node's data comes from, and its replication IDs
+//!   adoption/     rebuilds the topology of a Redis cluster
+//!   nodes_conf/   reads and writes the cluster configuration file of Redis
+//!   view/         the cluster as a node presents it to clients and operators
+//!   topology/     the replicated state, its changes, and the reasons to refuse one
+//!   primitives/   IDs, slots, locations, cluster versions and encodings
+//!   mutations/    deliberate faults that the simulators must detect
 //! ```
 //!
 //! Architecture invariant: `cluster` uses no clock, RNG, file, socket or actor. Events carry time and randomness as
@@ -29,30 +38,27 @@
 
 pub mod adoption;
 pub mod bootstrap;
-pub mod dataset;
-pub mod defect;
+mod bus;
 pub mod driver;
-pub mod duplicates;
 pub mod failover;
-pub mod frame;
 pub mod health;
-pub mod history;
-pub mod id;
-mod id_generator;
-pub mod incident;
-pub mod location;
 pub mod machine;
-mod named_fields;
+mod mutations;
 pub mod nodes_conf;
 pub mod planner;
-pub mod planted;
+mod primitives;
+mod provenance;
 mod raft;
-pub mod record;
-pub mod refusal;
 pub mod site;
-pub mod slot;
-pub mod switches;
-pub mod switchover_offer;
 pub mod topology;
-pub mod version;
 pub mod view;
+
+pub use self::bus::{duplicates, frame};
+pub use self::driver::{dataset, switchover_offer};
+pub use self::health::{defect, incident};
+pub use self::mutations::{planted, switches};
+use self::primitives::{encoding, id_generator, named_fields};
+pub use self::primitives::{id, location, slot, version};
+pub use self::provenance::replication_ids;
+pub use self::raft::record;
+pub use self::topology::refusal;

@@ -7,9 +7,9 @@ use crate::dataset::{Dataset, LoadedSnapshot, Observation, Provenance};
 use crate::failover::{
     DataState, Effect, Event, Failover, LogView, Message, Now, Position, SeqNo, Settings,
 };
-use crate::history::Id;
 use crate::id::NodeId;
 use crate::machine::Machine;
+use crate::replication_ids::Id;
 use crate::topology::{Shard, Topology};
 use crate::view::Verdict;
 

@@ -7,8 +7,10 @@
 //!                     DetectorDriver: Failover, Dataset
 //! ```
 
+pub mod dataset;
 mod detector;
 mod role;
+pub mod switchover_offer;
 
 use std::cmp::Reverse;
 use std::net::IpAddr;
@@ -17,13 +19,13 @@ use std::sync::Arc;
 pub use self::detector::{DataSource, DetectorDriver, DetectorInput, NodeView};
 use self::role::Roles;
 pub use self::role::{DataRole, SyncSource};
+use self::switchover_offer::{SwitchoverOffer, SwitchoverRequest};
 use crate::bootstrap::{self, Bootstrap, Greeting, IncompatiblePeer, LocalData};
 use crate::failover::{self, Now};
 use crate::frame::{Body, Frame};
 use crate::id::NodeId;
 use crate::machine::{Event, Machine, Proposal};
 use crate::slot::SlotSet;
-use crate::switchover_offer::{self, SwitchoverOffer, SwitchoverRequest};
 use crate::topology::Topology;
 
 /// What the [`Driver`] needs to know about the rest of the node.

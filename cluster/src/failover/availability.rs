@@ -5,11 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Failover, Impairment, Stage, Status};
-use crate::health::HomeWait;
 use crate::id::{NodeId, ShardId};
 use crate::switches::{Rule, test_disables};
 use crate::topology::{AckMode, Shard};
-use crate::view::Verdict;
+use crate::view::{HomeWait, Verdict};
 
 /// How long a shard is without a primary before a warning is logged.
 const WARN_MS: u64 = 2000;

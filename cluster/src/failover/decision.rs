@@ -21,11 +21,10 @@ use super::{
     DataState, Failover, LocalView, Message, Position, RETRY_MS, SeqNo, Stage, VOTER_LEASE_MS,
 };
 use crate::id::{NodeId, ShardId};
-use crate::incident::OVERDUE_PRIMARY;
 use crate::planted::Bug;
 use crate::switches::{Rule, test_disables};
 use crate::topology::{AckMode, Shard};
-use crate::view::Verdict;
+use crate::view::{OVERDUE_PRIMARY, Verdict};
 
 /// How long a voter keeps its promise, by its own clock.
 const PROMISE_MS: u64 = 2000;

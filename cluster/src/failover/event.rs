@@ -6,9 +6,9 @@ use super::{
     Authority, DataState, FailoverRecord, HealthSample, LogView, Message, Position,
     ReplicationProgress, SeqNo, Settings, ShutdownOutcome, Step,
 };
-use crate::dataset::{Lineage, LoadedSnapshot};
 use crate::id::{NodeId, ShardId};
 use crate::location::Location;
+use crate::provenance::{Lineage, LoadedSnapshot};
 use crate::refusal::Refusal;
 use crate::topology::Change;
 use crate::version::ClusterVersion;

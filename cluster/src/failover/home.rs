@@ -21,10 +21,9 @@ use serde::{Deserialize, Serialize};
 use super::restart::is_recent;
 use super::switchover::Requester;
 use super::{Cause, DataState, Failover, Message, Stage};
-use crate::health::HomeWait;
 use crate::id::{NodeId, ShardId};
 use crate::topology::Shard;
-use crate::view::Verdict;
+use crate::view::{HomeWait, Verdict};
 
 /// Interval between requests.
 const REQUEST_MS: u64 = 200;

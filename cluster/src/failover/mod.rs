@@ -273,7 +273,7 @@ impl Failover {
             Event::LastTickOfCycle => {
                 self.tick(now);
                 // Ping now if the next tick would be more than a tick too late for it.
-                if now.ms + PING_MS > self.next_ping_at(now.ms) + crate::machine::TICK_MS {
+                if now.ms + PING_MS > self.next_ping_at(now.ms) + crate::raft::TICK_MS {
                     self.ping(PingKind::Periodic, now);
                 }
             }

@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{Failover, LocalView};
-use crate::dataset::LoadedSnapshot;
 use crate::id::NodeId;
 use crate::planted::Bug;
+use crate::provenance::LoadedSnapshot;
 use crate::topology::{CopiesUpdate, Role};
 use crate::version::{ClusterVersion, Feature};
 

@@ -8,8 +8,10 @@
 //! ```
 
 mod assessment;
+pub mod defect;
 mod disk;
 mod facts;
+pub mod incident;
 mod lag;
 mod losses;
 mod regions;
@@ -26,7 +28,7 @@ pub use self::disk::{DiskUsage, DiskVitals};
 pub use self::facts::{Facts, Mode, NodeFacts, Role, Vote};
 pub use self::lag::{LAG_MAX_MS, PendingOffsets};
 pub use self::losses::{Copies, FatalLoss, Redundancy, StopCause};
-pub use self::regions::{HomeWait, Region, RegionReport};
+pub use self::regions::{Region, RegionReport};
 pub use self::report::{
     EndpointVitals, FailoverSettings, Fitness, NodeHealth, Recency, State, TierVitals, Vitals,
     WriteRefusal,
@@ -37,6 +39,7 @@ pub use self::successor::{
 };
 pub use self::text::{count, list};
 pub use self::tolerance::Tolerance;
+pub use crate::view::HomeWait;
 
 /// The share of `maxmemory` or `maxclients`, in percent, above which a node is reported.
 const NEARLY_FULL: u64 = 90;

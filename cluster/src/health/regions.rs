@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Facts, Finding, Health, Mode, NodeFacts, Recency, Redundancy, Role, State, VOTERS_MIN, list,
 };
+use crate::view::HomeWait;
 
 /// Longer than the interval between heartbeats, plus that between the samples of the lag.
 const SILENCE_MAX_MS: u64 = 3000;
@@ -23,24 +24,6 @@ pub struct RegionReport {
     pub round_trips_ms: BTreeMap<String, u64>,
     /// Set on a primary outside the home region.
     pub home_wait: Option<HomeWait>,
-}
-
-/// What a primary outside the home region waits for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", tag = "for")]
-pub enum HomeWait {
-    /// No replica there is in sync and fit. An ordered move starts as soon as one is.
-    Replica {
-        is_ordered: bool,
-    },
-    /// The rest of `cluster-region-return-delay`.
-    Delay {
-        seconds: u64,
-    },
-    Switchover,
-    /// The return is turned off. A reader also takes the values of later releases for this.
-    #[serde(other)]
-    Operator,
 }
 
 /// One row of the table of regions.

@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 
 use super::Proposal;
-use crate::dataset::Lineage;
 use crate::frame::Frame;
 use crate::id::{ClusterId, NodeId};
 use crate::location::Location;
+use crate::provenance::Lineage;
 use crate::record::Write;
 use crate::refusal::Refusal;
 use crate::topology::ClientAddress;

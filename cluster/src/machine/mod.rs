@@ -88,16 +88,16 @@ use self::membership::MembershipQueue;
 use self::merge::MergeProgress;
 use self::no_ops::NoOps;
 use self::peers::Peers;
-pub(crate) use self::placement::SMALL_VOTER_SET;
 use self::proposals::{Proposals, Proposer};
 use self::read_index::ReadIndexState;
 pub use self::status::Voters;
 use self::store::StoreState;
 use self::tick_rate::TickRate;
-use crate::dataset::Provenance;
 use crate::frame::{Body, Frame};
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::id_generator::IdGenerator;
+use crate::provenance::Provenance;
+pub use crate::raft::TICK_MS;
 use crate::raft::state::State;
 pub use crate::raft::state::{JoinRequest, Proposal, Request, RequestSeq};
 use crate::raft::{InvalidMessage, RaftNode};
@@ -106,8 +106,6 @@ use crate::refusal::Refusal;
 use crate::switches::{Rule, test_disables};
 use crate::topology::{Address, Admission, Kind, Layout, Topology};
 
-/// Duration of one [`Event::Tick`] in milliseconds.
-pub const TICK_MS: u64 = 25;
 /// The retry interval (200 ms), and the timeout of a client's request (5 s).
 const RETRY_TICKS: u32 = 8;
 const REQUEST_TIMEOUT_TICKS: u32 = 200;

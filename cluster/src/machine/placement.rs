@@ -8,12 +8,10 @@ use std::net::IpAddr;
 use crate::id::NodeId;
 use crate::location::Location;
 use crate::raft::state::Membership;
+use crate::raft::{LARGE_VOTER_SET, SMALL_VOTER_SET};
 use crate::switches::{Rule, test_disables};
 use crate::topology::{Kind, Member, RaftId, Topology};
 
-/// The usual numbers of voters. An even number survives no more failures than the odd one below it.
-pub(crate) const SMALL_VOTER_SET: usize = 3;
-const LARGE_VOTER_SET: usize = 5;
 /// How long the votes wait before they follow a role change (2 s). A change of voters delays the first lease of a new
 /// primary, and a switchover often precedes a restart or another switchover.
 const ROLES_SETTLE_TICKS: u32 = 80;

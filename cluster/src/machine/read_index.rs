@@ -3,7 +3,7 @@
 //! log up to the returned index. It retries until it succeeds, because requests and responses can be lost.
 
 use super::{LocalNode, Machine};
-use crate::raft::state::{decode, encode};
+use crate::encoding::{decode, encode};
 use crate::switches::{Rule, test_disables};
 use crate::topology::RaftId;
 

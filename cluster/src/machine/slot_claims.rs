@@ -77,7 +77,7 @@ impl Machine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::state::encode;
+    use crate::encoding::encode;
 
     #[test]
     fn the_messages_of_cluster_version_8_keep_their_bytes() {

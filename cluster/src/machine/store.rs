@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::ready::AfterWrite;
 use super::{Effect, LocalNode};
-use crate::dataset::Provenance;
+use crate::provenance::Provenance;
 use crate::raft::{Log, ReadyBatch};
 use crate::record::{self, LocalState, Write};
 

@@ -21,7 +21,7 @@ use self::spares::Spares;
 use crate::id::{NodeId, ShardId};
 use crate::id_generator::IdGenerator;
 use crate::location::Location;
-use crate::machine::SMALL_VOTER_SET;
+use crate::raft::SMALL_VOTER_SET;
 use crate::slot::SLOTS;
 use crate::topology::{Goal, Kind, NodeLabel, PlanState, PlanStep, RaftId, Report, Site, Topology};
 

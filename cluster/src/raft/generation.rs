@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 
 use raft::eraftpb::{ConfChangeType, ConfState, Entry, EntryType, HardState};
 
-use super::state::{Membership, Proposal, Request, RequestResult, State, Warrant, decode, encode};
+use super::state::{Membership, Proposal, Request, RequestResult, State, Warrant};
 use super::{Log, RaftNode, nesting, read_membership};
+use crate::encoding::{decode, encode};
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::switches::{Rule, test_disables};

@@ -14,6 +14,7 @@ mod generation;
 mod log;
 mod nesting;
 mod rank;
+pub mod record;
 pub(crate) mod state;
 mod validation;
 
@@ -30,11 +31,17 @@ use raft::{Config, RawNode, Ready, SnapshotStatus, StateRole};
 pub(crate) use self::generation::{LogGap, message_version};
 pub(crate) use self::log::Log;
 pub(crate) use self::state::RequestResult;
-use self::state::{Membership, Request, State, decode, encode};
+use self::state::{Membership, Request, State};
 pub(crate) use self::validation::InvalidMessage;
+use crate::encoding::{decode, encode};
 use crate::switches::log_max;
 use crate::topology::RaftId;
 
+/// Duration of one tick of the state machines, in milliseconds.
+pub const TICK_MS: u64 = 25;
+/// The usual numbers of voters. An even number survives no more failures than the odd one below it.
+pub(crate) const SMALL_VOTER_SET: usize = 3;
+pub(crate) const LARGE_VOTER_SET: usize = 5;
 /// Compaction thresholds, in entries and bytes. A quarter is kept for lagging followers.
 const COMPACT_ABOVE: usize = 1024;
 const COMPACT_ABOVE_BYTES: usize = 1 << 20;
@@ -46,7 +53,7 @@ const LEARNER_HEARTBEAT_TICKS: u64 = 20;
 /// Election timeouts are this many times longer in a very large cluster. The first still ends before the failure
 /// detector's timeout.
 const ELECTION_STRETCH: u64 = 3;
-const ELECTION_MS: u64 = rank::ELECTION_TICKS as u64 * crate::machine::TICK_MS;
+const ELECTION_MS: u64 = rank::ELECTION_TICKS as u64 * TICK_MS;
 
 /// A Raft node with its in-memory log and applied state.
 pub(crate) struct RaftNode {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::encoding::{DecodeError, decode, encode};
 use crate::id::{NodeId, ShardId};
 use crate::record::Retained;
 use crate::refusal::Refusal;
@@ -105,10 +106,6 @@ pub(crate) struct State {
 
 /// Limit on `joins`; more nodes than a cluster removes while a duplicate request is in flight.
 const JOINS_MAX: usize = 4096;
-
-/// A MessagePack decoding error.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct DecodeError(pub(crate) String);
 
 impl State {
     pub(crate) fn new(topology: Topology) -> State {
@@ -316,13 +313,4 @@ impl State {
         }
         raft_id
     }
-}
-
-/// Encodes a value as MessagePack.
-pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    rmp_serde::to_vec(value).expect("encoding these types to memory cannot fail")
-}
-
-pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, DecodeError> {
-    rmp_serde::from_slice(bytes).map_err(|error| DecodeError(error.to_string()))
 }

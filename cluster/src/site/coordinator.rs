@@ -16,8 +16,8 @@ use super::settled::{Marks, SETTLING_MS};
 use super::switch::SwitchProgress;
 use super::{PeerShard, PollResult, Sample, pairing, settings};
 use crate::failover::Now;
-use crate::history::History;
 use crate::id::{NodeId, ShardId};
+use crate::replication_ids::History;
 use crate::slot::SlotSet;
 use crate::topology::{
     Change, Claim, MirrorState, Role, Site, SiteCause, SiteChange, SiteRole, Topology,

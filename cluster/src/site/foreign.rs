@@ -1,9 +1,9 @@
 //! Interprets the replies of a Redis or Valkey source.
 
 use super::{Mismatch, PeerShard, PollResult};
-use crate::history::{History, Id};
 use crate::id::{NodeId, ShardId};
 use crate::nodes_conf::{NodeEntry, NodesConf};
+use crate::replication_ids::{History, Id};
 use crate::slot::SlotSet;
 use crate::topology::{ExternalPrimary, PeerNode, Site, SwitchStage};
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::Sample;
-use crate::history::History;
+use crate::replication_ids::History;
 
 /// Beyond this, every second sample is dropped, which can only overstate the lag.
 const SAMPLES_MAX: usize = 256;

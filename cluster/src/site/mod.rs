@@ -20,8 +20,8 @@ pub use self::coordinator::{Coordinator, Local, SiteStatus};
 pub use self::marker::{Marker, TRIM_TAG};
 pub use self::report::{Mismatch, Position, Report, Summary};
 pub use self::settings::parse_users;
-use crate::history::History;
 use crate::id::ShardId;
+use crate::replication_ids::History;
 use crate::slot::SlotSet;
 use crate::topology::{ExternalPrimary, PeerKind, PeerNode};
 

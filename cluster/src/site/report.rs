@@ -6,8 +6,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{PeerShard, PollResult, Sample};
-use crate::history::History;
 use crate::id::{ClusterId, NodeId, ShardId};
+use crate::replication_ids::History;
 use crate::slot::SlotSet;
 use crate::topology::{
     DatabaseLayout, ExternalPrimary, IpFamily, Kind, PeerKind, PeerNode, Settings, Site, SiteCause,

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use crate::history::{History, Id};
+use crate::replication_ids::{History, Id};
 
 /// A write that the source has had for this long survives any failover that works as it should.
 pub(super) const SETTLING_MS: u64 = 10_000;

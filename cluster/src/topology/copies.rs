@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{AckMode, Change, InSync, Role, Topology};
+use crate::encoding::{decode, encode};
 use crate::id::{NodeId, ShardId};
-use crate::raft::state::{decode, encode};
 use crate::refusal::Refusal;
 
 /// The values of [`InSync::expected_revision`] that select a [`CopiesUpdate`].

@@ -7,9 +7,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{ClientAddress, Databases, Goal, Migrations, Settings, Site, Topology};
-use crate::failover::{LEASE_MAX_MS, LEASE_MS};
 use crate::id::NodeId;
 use crate::version::ClusterVersion;
+
+/// The bounds of the lease limit: the shortest and the longest lease of `failover`. Every release must apply a log entry
+/// in the same way, so they are part of the log's format.
+const LEASE_LIMIT_MIN_MS: u64 = 500;
+const LEASE_LIMIT_MAX_MS: u64 = 2000;
 
 /// Has its default value, and is not serialized, until the cluster version is raised.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +66,7 @@ impl Topology {
 
     /// The limit never falls, because a node that waits for it cannot know which earlier limit a lease was granted under.
     pub(super) fn raise_lease_limit(&mut self, limit_ms: u64) {
-        let limit_ms = limit_ms.clamp(LEASE_MS, LEASE_MAX_MS);
+        let limit_ms = limit_ms.clamp(LEASE_LIMIT_MIN_MS, LEASE_LIMIT_MAX_MS);
         self.managed.lease_limit_ms = self.managed.lease_limit_ms.max(Some(limit_ms));
     }
 
@@ -86,6 +90,12 @@ mod tests {
     use crate::failover::tests::plan::{node, shard};
     use crate::id::ClusterId;
     use crate::topology::{Address, Admission, Change, Kind};
+
+    #[test]
+    fn the_bounds_of_the_lease_limit_are_those_of_a_lease() {
+        assert_eq!(LEASE_LIMIT_MIN_MS, crate::failover::LEASE_MS);
+        assert_eq!(LEASE_LIMIT_MAX_MS, crate::failover::LEASE_MAX_MS);
+    }
 
     #[test]
     fn the_lease_limit_only_grows_and_keeps_its_bytes_of_cluster_version_18() {

@@ -17,6 +17,7 @@ mod managed;
 mod member;
 mod migration;
 mod pairing;
+pub mod refusal;
 mod roster;
 mod settings;
 mod shard;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Topology;
-use crate::frame::bytes;
+use crate::encoding::bytes;
 use crate::refusal::Refusal;
 use crate::version::Feature;
 

@@ -7,6 +7,7 @@
 mod info;
 mod links;
 mod nodes;
+mod reasons;
 mod reply_value;
 mod routing;
 mod shards;
@@ -18,6 +19,8 @@ use std::collections::BTreeMap;
 
 pub use info::{Coverage, QuorumSide, State, Traffic};
 pub use links::{Direction, Link};
+pub use reasons::HomeWait;
+pub(crate) use reasons::OVERDUE_PRIMARY;
 pub use reply_value::ReplyValue;
 pub use routing::{Call, Down, Presence, Redirection, Routing, SlotOwner, Target, WhenDown};
 pub use slot_stats::{Metric, SlotUsage, SortOrder};

@@ -10,8 +10,8 @@
 
 use std::collections::BTreeSet;
 
-use almandine_cluster::history::Id;
 use almandine_cluster::id::ShardId;
+use almandine_cluster::replication_ids::Id;
 use almandine_forwarding::recent::{start_of_shard, switch_history};
 use almandine_forwarding::script::Digest;
 use almandine_forwarding::wire::{

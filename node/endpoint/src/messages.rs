@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use almandine_catalog::channels::Kind;
-use almandine_cluster::history::Id;
 use almandine_cluster::id::ShardId;
+use almandine_cluster::replication_ids::Id;
 use almandine_cluster::slot::Slot;
 use almandine_forwarding::state::Subscription;
 use almandine_protocol::{Value, decode, number};

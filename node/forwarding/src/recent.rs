@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use almandine_catalog::channels::Kind;
-use almandine_cluster::history::Id;
+use almandine_cluster::replication_ids::Id;
 use almandine_protocol::Reply;
 use almandine_storage::primitives::glob::Glob;
 use foldhash::HashSet;

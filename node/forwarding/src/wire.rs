@@ -7,8 +7,8 @@
 
 use std::io;
 
-use almandine_cluster::history::Id;
 use almandine_cluster::id::ShardId;
+use almandine_cluster::replication_ids::Id;
 use almandine_cluster::slot::{Slot, SlotSet};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;

@@ -8,7 +8,7 @@
 //! **Calls.** The first call of [`Attempt::step`] passes [`Event::Compared`]. Each later one passes the result of the last effect.
 
 use almandine_cluster::dataset::{Divergence, Source};
-use almandine_cluster::history::{History, Id};
+use almandine_cluster::replication_ids::{History, Id};
 use almandine_cluster::topology::MirrorState::{Refusing, Syncing};
 
 /// This node's stream at the time of a handshake, and what the source has reported about it.

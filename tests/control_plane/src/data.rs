@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use almandine_cluster::dataset::{Contents, Divergence};
-use almandine_cluster::history::{History, Id};
 use almandine_cluster::id::{NodeId, ShardId};
+use almandine_cluster::replication_ids::{History, Id};
 use almandine_cluster::topology::Attempt;
 
 use super::transfer::TransferPacket;

@@ -8,8 +8,8 @@ use almandine_cluster::duplicates::Duplicates;
 use almandine_cluster::failover::{
     Authority, HealthSample, Impairment, LogView, Now, Reason, SwitchoverState,
 };
-use almandine_cluster::history::Id;
 use almandine_cluster::id::{NodeId, ShardId};
+use almandine_cluster::replication_ids::Id;
 use almandine_cluster::topology::{AckMode, Attempt, Role, Shard, Topology};
 use almandine_cluster::version::Feature;
 

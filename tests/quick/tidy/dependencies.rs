@@ -26,8 +26,8 @@ const DEPENDENCIES: &[Dependency] = &[
             "node/src/actors/connection/io_uring/",
         ],
     ),
-    dependency("protobuf", &["cluster/src/raft/", "cluster/src/record.rs"]),
-    dependency("raft", &["cluster/src/raft/", "cluster/src/record.rs"]),
+    dependency("protobuf", &["cluster/src/raft/"]),
+    dependency("raft", &["cluster/src/raft/"]),
     dependency("sled", &["storage/src/formats/meta_store/"]),
 ];
 

@@ -1,6 +1,6 @@
 //! The messages and receipts of the endpoint: their released encoding, and damaged copies of it.
 
-use almandine_cluster::history::Id;
+use almandine_cluster::replication_ids::Id;
 use almandine_cluster::slot::Slot;
 use almandine_forwarding::receipts::{Lookup, Receipts, Section};
 use almandine_forwarding::state::{

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use almandine_catalog::Args;
 use almandine_catalog::databases::destination;
 use almandine_catalog::stream::{Next, RequestSplitter, is_removal};
-use almandine_cluster::history::Id;
+use almandine_cluster::replication_ids::Id;
 use almandine_protocol::Value;
 use anyhow::{Result, bail, ensure};
 

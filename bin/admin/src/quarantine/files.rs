@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io::{self, Read};
 
-use almandine_cluster::history::{History, Id};
+use almandine_cluster::replication_ids::{History, Id};
 use almandine_protocol::{Value, decode};
 use anyhow::{Context, Result, anyhow, ensure};
 use serde::Serialize;

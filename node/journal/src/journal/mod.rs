@@ -27,7 +27,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
 use almandine_catalog::params::{AofDurability, JournalLimits};
-pub use almandine_cluster::history::{History, Id};
+pub use almandine_cluster::replication_ids::{History, Id};
 use almandine_storage::formats::aof::StartPosition;
 
 pub use acks::{ReplyStatus, WriteBarrier};

@@ -25,8 +25,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use almandine_cluster::history::Id;
 use almandine_cluster::id::NodeId;
+use almandine_cluster::replication_ids::Id;
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 

@@ -1,7 +1,7 @@
 //! The way to PSYNC, for each kind of source.
 
 use almandine_cluster::dataset::{Divergence, Source};
-use almandine_cluster::history::{History, Id};
+use almandine_cluster::replication_ids::{History, Id};
 use almandine_cluster::topology::MirrorState::{Refusing, Synced, Syncing};
 use almandine_link::attempt::{Attempt, Comparison, Effect, Event, Preserved, PsyncReply};
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use almandine_cluster::history::{History, Id};
 use almandine_cluster::id::NodeId;
+use almandine_cluster::replication_ids::{History, Id};
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_protocol::write_request;
 

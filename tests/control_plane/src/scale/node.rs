@@ -7,9 +7,9 @@ use almandine_cluster::bootstrap::LocalData;
 use almandine_cluster::dataset::{Activity, Contents, Observation};
 use almandine_cluster::driver::{DataSource, DetectorDriver, Driver, Host, NodeView};
 use almandine_cluster::failover::{Now, Settings};
-use almandine_cluster::history::{History, Id};
 use almandine_cluster::id::{NodeId, ShardId};
 use almandine_cluster::machine::{Effect, Machine, NodeOptions};
+use almandine_cluster::replication_ids::{History, Id};
 use almandine_cluster::topology::{Address, Attempt, Confirmed, Kind, MigrationChange};
 use almandine_storage::Rng;
 

@@ -12,8 +12,8 @@ use almandine_cluster::driver::{DetectorInput, Host, Input};
 use almandine_cluster::failover::{
     Effect, Event, ReplicationProgress, Settings, ShutdownOutcome, Stage,
 };
-use almandine_cluster::history::Id;
 use almandine_cluster::id::{NodeId, ShardId};
+use almandine_cluster::replication_ids::Id;
 use almandine_cluster::topology::{AckMode, Change};
 
 use super::data::{Data, Log, Packet, ReplicaLink, Resync, Upstream};

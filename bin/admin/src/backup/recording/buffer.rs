@@ -164,7 +164,7 @@ impl Buffer {
 
 #[cfg(test)]
 mod tests {
-    use almandine_cluster::history::{History, Id};
+    use almandine_cluster::replication_ids::{History, Id};
     use almandine_cluster::slot::SlotSet;
 
     use super::*;

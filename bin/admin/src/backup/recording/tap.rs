@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use almandine_cluster::history::Id;
+use almandine_cluster::replication_ids::Id;
 use anyhow::{Result, ensure};
 
 use super::recorder::Shared;

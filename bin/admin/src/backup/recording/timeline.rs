@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use almandine_cluster::history::History;
+use almandine_cluster::replication_ids::History;
 use almandine_cluster::slot::{SLOTS, SlotSet};
 use almandine_cluster::topology::Homes;
 use anyhow::{Context, Error, Result};

@@ -6,7 +6,7 @@ use almandine_acl::{Context, DEFAULT_USER, Login, User};
 use almandine_catalog::OwnedRequest;
 use almandine_catalog::channels::Kind;
 use almandine_catalog::params::PasswordHash;
-use almandine_cluster::history::History;
+use almandine_cluster::replication_ids::History;
 use almandine_forwarding::recent::{start_of_shard, switch_history};
 use almandine_forwarding::state::SubscriptionChange;
 use almandine_forwarding::state::{

@@ -10,10 +10,11 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use crate::adoption::AdoptedConfig;
+use crate::encoding::{DecodeError, bytes, decode, encode};
 use crate::failover;
 use crate::id::{ClusterId, NodeId};
 use crate::location::Location;
-use crate::raft::state::{DecodeError, JoinRequest, Request, RequestSeq, decode, encode};
+use crate::raft::state::{JoinRequest, Request, RequestSeq};
 use crate::record::{Generation, Joining};
 use crate::slot::SlotSet;
 use crate::topology::{Address, RaftId, SettingsDigest, Topology};
@@ -98,7 +99,7 @@ pub enum Body {
     /// Sent between nodes of a replication group that both have keys: the receiver may join if this history contains its own.
     Dataset {
         hello: Hello,
-        /// Encoded by [`History::encode`](crate::history::History::encode).
+        /// Encoded by [`History::encode`](crate::replication_ids::History::encode).
         history: String,
     },
     /// The primary of a group that has not accepted a write yet asks the receiver to leave, so that all can join another group.
@@ -286,35 +287,5 @@ impl Frame {
             VERSION => Ok(frame),
             other => Err(format!("unsupported frame version {other}")),
         }
-    }
-}
-
-/// Serializes `Vec<u8>` as a byte string instead of a sequence of integers.
-pub(crate) mod bytes {
-    use std::fmt;
-
-    use serde::de::Visitor;
-    use serde::{Deserializer, Serializer};
-
-    pub(crate) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(bytes)
-    }
-
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
-        struct Bytes;
-
-        impl Visitor<'_> for Bytes {
-            type Value = Vec<u8>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("bytes")
-            }
-
-            fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Vec<u8>, E> {
-                Ok(bytes.to_vec())
-            }
-        }
-
-        from.deserialize_bytes(Bytes)
     }
 }

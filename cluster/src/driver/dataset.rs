@@ -4,69 +4,12 @@
 //! [`Provenance`] in the metadata store and reports it in heartbeats, as the epoch of its [`Position`]. The record
 //! names a replication ID, which ties it to the data files: a node that starts from other files does not inherit it.
 
-use serde::{Deserialize, Serialize};
-
 use crate::failover::{DataState, Position};
-use crate::history::{History, Id};
-use crate::id::{ClusterId, NodeId, ShardId};
+use crate::id::NodeId;
+pub use crate::provenance::{Lineage, LoadedSnapshot, Provenance};
+use crate::replication_ids::{History, Id};
 use crate::switches::{Rule, test_disables};
 use crate::topology::{MirrorState, Role, Shard, Topology};
-
-/// Where a node's data comes from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub enum Provenance {
-    /// The directory was written by a release that kept no such record.
-    #[default]
-    Unrecorded,
-    /// The node has neither served as a primary nor completed a sync.
-    Unsynced,
-    /// The node last served as, or replicated from, this primary.
-    Synced(Lineage),
-}
-
-/// A shard under one primary, as of the last time the node had that primary's data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lineage {
-    pub cluster: ClusterId,
-    pub shard: ShardId,
-    pub primary: NodeId,
-    pub epoch: u64,
-    /// [`Shard::revision`], which every promotion raises. Slot migrations raise only the epoch.
-    pub revision: u64,
-    /// A replication ID in the history of the data files.
-    pub replid: Id,
-    /// The replication ID of a full resync that is replacing the data files. The metadata store and those files cannot
-    /// change atomically, so files with either ID count. Stored separately, which lets earlier releases read the rest.
-    #[serde(skip)]
-    pub incoming: Option<Id>,
-}
-
-impl Provenance {
-    /// Returns [`Lineage::incoming`].
-    pub fn incoming(self) -> Option<Id> {
-        match self {
-            Provenance::Synced(lineage) => lineage.incoming,
-            Provenance::Unrecorded | Provenance::Unsynced => None,
-        }
-    }
-
-    /// Returns the lineage if it belongs to the shard that `node` is in.
-    pub fn in_shard_of(self, node: NodeId, topology: &Topology) -> Option<Lineage> {
-        let key = (topology.cluster, topology.member(node)?.shard);
-        match self {
-            Provenance::Synced(lineage) if (lineage.cluster, lineage.shard) == key => Some(lineage),
-            _ => None,
-        }
-    }
-}
-
-impl Lineage {
-    /// Returns the recorded replication ID that `history` has, if any.
-    fn id_in(self, history: &History) -> Option<Id> {
-        let mut ids = [self.replid].into_iter().chain(self.incoming);
-        ids.find(|&id| history.has(id))
-    }
-}
 
 /// How much of its data a node has in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,15 +22,6 @@ pub enum Contents {
     Flushed,
     /// Its key counts differed from its primary's at the same offset.
     Differing,
-}
-
-/// What a node with [`Contents::Partial`] knows about the snapshot that it has loaded.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct LoadedSnapshot {
-    /// The node had synced with the current primary, so it lacks only its latest writes.
-    pub has_lost_tail: bool,
-    /// The snapshot has writes from after the last promotion that the node has seen.
-    pub follows_promotion: bool,
 }
 
 /// The node's replication activity.

@@ -43,7 +43,7 @@ mod tests {
             region: "east".to_owned(),
             zone: "east-1".to_owned(),
         });
-        let golden = include_bytes!("../../tests/data/golden/location-18.msgpack");
+        let golden = include_bytes!("../../../tests/data/golden/location-18.msgpack");
         assert_eq!(rmp_serde::to_vec(&body).unwrap(), golden);
     }
 }

@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_each_version_and_whether_it_has_log_entries() {
-        let (_, section) = include_str!("../../docs/formats.md")
+        let (_, section) = include_str!("../../../docs/formats.md")
             .split_once("### The cluster version")
             .unwrap();
         let rows = section.lines().filter_map(|line| {

@@ -6,10 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::failover::Cause;
 use crate::topology::{SiteCause, SiteRole};
+use crate::view::OVERDUE_PRIMARY;
 
 const REMOVAL_MS: u64 = 60_000;
-/// The reason of a failover that ends the wait for a primary.
-pub(crate) const OVERDUE_PRIMARY: &str = "the primary did not return within cluster-return-timeout; writes that only it has are missing, and it quarantines them when it returns";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incident {

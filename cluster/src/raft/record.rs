@@ -19,10 +19,11 @@ use raft::eraftpb::{ConfState, Entry, HardState};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::dataset::Provenance;
+use super::state::State;
+use super::{Log, LogChanges};
+use crate::encoding::{decode, encode};
 use crate::id::{ClusterId, NodeId, ShardId};
-use crate::raft::state::{State, decode, encode};
-use crate::raft::{Log, LogChanges};
+use crate::provenance::Provenance;
 use crate::switches::{Rule, test_disables};
 use crate::topology::{Address, Kind, RaftId};
 

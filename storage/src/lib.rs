@@ -12,6 +12,8 @@
 //!
 //! A string may hold a `hyperloglog`, and a `path_hash` has one Hash per path. [`keyspace`] has the databases, [`types`]
 //! their values, and [`formats`] the files, including the metadata store. All three are built on [`primitives`].
+//! `types` and `formats` know no database. Of `keyspace` they use only the tier and the compression, because a value
+//! can be on disk or compressed.
 //!
 //! Architecture invariant: `storage` does not depend on sockets, RESP connections or the cluster. Time and randomness
 //! are passed in as arguments.
@@ -21,11 +23,12 @@ pub mod keyspace;
 pub mod primitives;
 pub mod types;
 
+pub use formats::key_encoder::{KeyEncoder, StoredKey};
 pub use formats::serialized::serialized_len;
 pub use keyspace::db::{
     AnyKey, Candidate, Cause, ColdKeys, CompactionPass, Databases, DatasetExport, Db, Disposal,
-    Elements, EncodeCursor, ExpiredFields, KeyDetails, KeyEncoder, KeySize, KeyUse, LazyCauses,
-    Loan, Removed, StoredKey, Thawed, Ttl, Waiters,
+    Elements, ExpiredFields, KeyDetails, KeySize, KeyUse, LazyCauses, Loan, Removed, Thawed, Ttl,
+    Waiters,
 };
 pub use keyspace::tables::{GROUPS, KeyHasher, Layout, SLOTS, SlotOf};
 pub use primitives::access::{Access, Tracking, Usage};
@@ -38,6 +41,7 @@ pub use primitives::string::{StrRef, StringEncoding};
 pub use primitives::table::{Record, Table};
 pub use primitives::table_stats::TableStats;
 pub use types::array::Array;
+pub use types::encode_cursor::EncodeCursor;
 pub use types::hash::Hash;
 pub use types::intset::Intset;
 pub use types::json::Json;

@@ -2,6 +2,7 @@
 
 pub mod aof;
 pub mod disk;
+pub(crate) mod key_encoder;
 pub mod meta_store;
 pub mod rdb;
 pub mod serialized;

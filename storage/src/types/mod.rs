@@ -2,6 +2,7 @@
 
 pub mod array;
 pub(crate) mod collection;
+pub(crate) mod encode_cursor;
 pub mod hash;
 pub mod hyperloglog;
 pub mod intset;

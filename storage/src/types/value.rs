@@ -6,11 +6,10 @@ use crate::formats::aof::RequestBuilder;
 use crate::formats::rdb;
 use crate::formats::rdb::incremental::PartWriter;
 use crate::keyspace::compression::Compressed;
-use crate::keyspace::db::EncodeCursor;
 use crate::keyspace::tier::{Cold, PartError, PartReads};
 use crate::types::collection::{Collection, with_collections};
 use crate::types::node_deque::Parted;
-use crate::{SharedBytes, StrRef, TableStats, Tagged};
+use crate::{EncodeCursor, SharedBytes, StrRef, TableStats, Tagged};
 
 // Defines the value enums. `with_collections!` passes each collection's Rust type (`$name`), its TYPE name (`$word`)
 // and the name of an accessor, which is unused here.

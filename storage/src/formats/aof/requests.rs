@@ -6,8 +6,7 @@ use std::fmt::Display;
 use std::io::Write;
 
 use crate::formats::rdb::{self, Compression, Family};
-use crate::keyspace::db::{EncodeCursor, KeyEncoder};
-use crate::{StoredKey, StrRef, ValueRef};
+use crate::{EncodeCursor, KeyEncoder, StoredKey, StrRef, ValueRef};
 
 /// Encodes keys as RESP requests. A large collection is split into several requests; an element is never split.
 #[derive(Debug, Default)]

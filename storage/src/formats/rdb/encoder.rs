@@ -8,9 +8,8 @@ use super::incremental::PartWriter;
 use super::lzf;
 use super::tag::opcode;
 use super::{Usage, VALKEY_VERSION_WITH_FIELD_TTL, VERSION, field_ttl, length};
-use crate::keyspace::db::EncodeCursor;
 use crate::primitives::integer::canonical_int;
-use crate::{Hash, StoredKey, StrRef, ValueRef};
+use crate::{EncodeCursor, Hash, StoredKey, StrRef, ValueRef};
 
 /// Whether strings are compressed where that makes them shorter (`rdbcompression`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,10 +2,9 @@
 
 use super::encoder::{Compression, Encoder};
 use super::{Usage, VERSION, field_ttl, length};
-use crate::keyspace::db::{EncodeCursor, KeyEncoder};
 use crate::types::collection::RdbHead;
 use crate::types::value::Shape;
-use crate::{Listpack, StoredKey, StrRef, ValueRef};
+use crate::{EncodeCursor, KeyEncoder, Listpack, StoredKey, StrRef, ValueRef};
 
 /// Encodes snapshot keys in RDB format.
 #[derive(Debug)]

@@ -4,13 +4,13 @@
 use std::task::{Poll, ready};
 use std::{mem, ptr};
 
-use super::{Db, EncodeCursor};
+use super::Db;
 use crate::keyspace::entry::Entry;
 use crate::keyspace::tables::Tables;
 use crate::keyspace::tier::{Cold, PartError, PartReads, Reads, Unreadable, Waiting};
 use crate::primitives::table::prefetch;
 use crate::types::node_deque::{Ends, Parted};
-use crate::{Access, Stored, Usage, Value, ValueRef};
+use crate::{Access, EncodeCursor, Stored, Usage, Value, ValueRef};
 
 impl Entry {
     /// Returns the value unless it is cold or compressed.

@@ -59,9 +59,9 @@ pub use lookups::{Elements, ValueType};
 pub use mode::LookupMode;
 pub use sampler::{Candidate, Sampler};
 pub use sizes::KeySize;
-pub use stored::{AnyKey, StoredKey};
+pub use stored::AnyKey;
 pub use waiters::Waiters;
-pub use walk::{EncodeCursor, KeyEncoder, Snapshot};
+pub use walk::Snapshot;
 
 /// How a write affects the key's TTL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,20 +2,7 @@
 
 use super::{Db, Entry, field_expiry};
 use crate::primitives::access::{Access, Usage};
-use crate::{Stored, Value, ValueRef};
-
-/// A key with its value and metadata.
-#[derive(Debug, Clone, Copy)]
-pub struct StoredKey<'a, V = ValueRef<'a>> {
-    pub key: &'a [u8],
-    pub value: V,
-    /// Unix time in milliseconds, or `None` without a TTL.
-    pub expire_at: Option<i64>,
-    /// LRU or LFU information, depending on the current policy.
-    pub usage: Usage,
-    /// Whether the key is exempt from eviction.
-    pub is_no_evict: bool,
-}
+use crate::{Stored, StoredKey, Value, ValueRef};
 
 /// A key whose value may be cold.
 pub type AnyKey<'a> = StoredKey<'a, Stored<'a>>;

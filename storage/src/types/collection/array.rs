@@ -14,10 +14,9 @@ use crate::formats::rdb::incremental::PartWriter;
 use crate::formats::rdb::input::Input;
 use crate::formats::rdb::version::{Family, Version};
 use crate::formats::rdb::{VERSION_WITH_ARRAYS, length};
-use crate::keyspace::db::EncodeCursor;
 use crate::types::array::MAX_INDEX;
 use crate::types::array::numbers::format_double;
-use crate::{Array, StrRef, Value};
+use crate::{Array, EncodeCursor, StrRef, Value};
 
 const TYPE_ARRAY: u8 = 28;
 

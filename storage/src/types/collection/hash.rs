@@ -13,8 +13,7 @@ use crate::formats::rdb::incremental::{EncodedExpiry, PartWriter};
 use crate::formats::rdb::input::Input;
 use crate::formats::rdb::version::{Family, Version};
 use crate::formats::rdb::{self, zipmap};
-use crate::keyspace::db::EncodeCursor;
-use crate::{Hash, Listpack, Rng, StrRef, Thresholds, Value};
+use crate::{EncodeCursor, Hash, Listpack, Rng, StrRef, Thresholds, Value};
 
 const TYPE_HASH: u8 = 4;
 const TYPE_HASH_LISTPACK: u8 = 16;

@@ -14,9 +14,8 @@ use crate::formats::rdb::error::DecodeError;
 use crate::formats::rdb::incremental::PartWriter;
 use crate::formats::rdb::input::Input;
 use crate::formats::rdb::module::{self, module_opcode};
-use crate::keyspace::db::EncodeCursor;
 use crate::types::json::{self, DEPTH_MAX, Number, quote};
-use crate::{Json, StrRef, Value};
+use crate::{EncodeCursor, Json, StrRef, Value};
 
 const TYPE_ID: u64 = module::type_id(b"ReJSON-RL", 3);
 /// Longer text is written uncompressed, in parts of this size.

@@ -11,9 +11,8 @@ use crate::formats::rdb::incremental::PartWriter;
 use crate::formats::rdb::input::Input;
 use crate::formats::rdb::length;
 use crate::formats::rdb::version::Version;
-use crate::keyspace::db::EncodeCursor;
 use crate::types::list::{End, ListBuilder};
-use crate::{List, Listpack, StrRef, Value};
+use crate::{EncodeCursor, List, Listpack, StrRef, Value};
 
 const TYPE_QUICKLIST_2: u8 = 18;
 

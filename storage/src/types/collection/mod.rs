@@ -19,14 +19,13 @@ use std::borrow::Cow;
 
 pub(crate) use hash::HashBuilder;
 
-use crate::TableStats;
 use crate::formats::aof::RequestBuilder;
 use crate::formats::rdb;
 use crate::formats::rdb::decoder::ReadFn;
 use crate::formats::rdb::incremental::PartWriter;
 use crate::formats::rdb::input::Input;
 use crate::formats::rdb::version::Version;
-use crate::keyspace::db::EncodeCursor;
+use crate::{EncodeCursor, TableStats};
 
 /// Invokes a macro with each collection's type, its TYPE name, and the name of its accessor in an entry.
 macro_rules! with_collections {

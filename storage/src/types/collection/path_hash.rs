@@ -11,8 +11,7 @@ use crate::formats::rdb::error::DecodeError;
 use crate::formats::rdb::incremental::PartWriter;
 use crate::formats::rdb::input::Input;
 use crate::formats::rdb::version::{Family, Version};
-use crate::keyspace::db::EncodeCursor;
-use crate::{PathHash, StrRef, Value};
+use crate::{EncodeCursor, PathHash, StrRef, Value};
 
 const TYPE_PATH_HASH: u8 = 23;
 

@@ -4,9 +4,8 @@ use super::{Collection, RdbHead};
 use crate::formats::aof::RequestBuilder;
 use crate::formats::rdb::incremental::PartWriter;
 use crate::formats::rdb::module::{module_opcode, type_id};
-use crate::keyspace::db::EncodeCursor;
 use crate::types::probabilistic::{Chunked, RdbItem};
-use crate::{Bloom, CountMin, Cuckoo, StrRef, TDigest, TopK, ValueRef};
+use crate::{Bloom, CountMin, Cuckoo, EncodeCursor, StrRef, TDigest, TopK, ValueRef};
 
 /// Freeing a page costs about as much as freeing an element of another collection.
 const PAGE_BYTES: usize = 4096;

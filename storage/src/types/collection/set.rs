@@ -14,10 +14,9 @@ use crate::formats::rdb::error::DecodeError;
 use crate::formats::rdb::incremental::PartWriter;
 use crate::formats::rdb::input::Input;
 use crate::formats::rdb::version::{Family, Version};
-use crate::keyspace::db::EncodeCursor;
 use crate::types::collection::RdbHead;
 use crate::types::set::Packed;
-use crate::{Intset, Listpack, Set, Value};
+use crate::{EncodeCursor, Intset, Listpack, Set, Value};
 
 const TYPE_SET: u8 = 2;
 const TYPE_SET_INTSET: u8 = 11;

@@ -7,9 +7,8 @@ use crate::formats::rdb::error::DecodeError;
 use crate::formats::rdb::incremental::PartWriter;
 use crate::formats::rdb::input::Input;
 use crate::formats::rdb::module::{module_opcode, type_id};
-use crate::keyspace::db::EncodeCursor;
 use crate::types::suggestions::{Suggestion, Update};
-use crate::{StrRef, Suggestions, Value};
+use crate::{EncodeCursor, StrRef, Suggestions, Value};
 
 const TYPE_ID: u64 = type_id(b"trietype0", 1);
 

@@ -7,8 +7,7 @@ use crate::formats::rdb::error::DecodeError;
 use crate::formats::rdb::incremental::PartWriter;
 use crate::formats::rdb::input::Input;
 use crate::formats::rdb::module::{self, module_opcode};
-use crate::keyspace::db::EncodeCursor;
-use crate::{Tagged, Value};
+use crate::{EncodeCursor, Tagged, Value};
 
 impl Collection for Tagged {
     fn size(&self) -> usize {

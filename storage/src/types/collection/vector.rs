@@ -16,11 +16,10 @@ use crate::formats::rdb::incremental::PartWriter;
 use crate::formats::rdb::input::Input;
 use crate::formats::rdb::module;
 use crate::formats::rdb::module::module_opcode;
-use crate::keyspace::db::EncodeCursor;
 use crate::types::vector::{
     DIMENSIONS_MAX, LINKS, LoadedElement, Loader, MATRIX_MAX, Projection, Quantization, Shape,
 };
-use crate::{Value, ValueRef, VectorSet};
+use crate::{EncodeCursor, Value, ValueRef, VectorSet};
 
 /// Header flags.
 const PROJECTION: u64 = 1;

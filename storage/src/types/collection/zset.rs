@@ -12,9 +12,8 @@ use crate::formats::rdb::incremental::PartWriter;
 use crate::formats::rdb::input::Input;
 use crate::formats::rdb::module::{self, module_opcode};
 use crate::formats::rdb::version::Version;
-use crate::keyspace::db::EncodeCursor;
 use crate::types::zset::ZsetBuilder;
-use crate::{Listpack, Value, Zset};
+use crate::{EncodeCursor, Listpack, Value, Zset};
 
 const TYPE_ZSET_2: u8 = 5;
 const TYPE_ZSET_LISTPACK: u8 = 17;

@@ -6,8 +6,7 @@
 use super::node::Entries;
 use super::{Body, Producers, Stream};
 use crate::formats::aof::{ELEMENTS_PER_REQUEST, RequestBuilder};
-use crate::keyspace::db::EncodeCursor;
-use crate::{StrRef, ValueRef};
+use crate::{EncodeCursor, StrRef, ValueRef};
 
 impl Stream {
     /// Builds the next batch of requests. Returns `true` for the last one. `at.position` counts the nodes (blocks of

@@ -26,10 +26,9 @@ use crate::formats::rdb::incremental::PartWriter;
 use crate::formats::rdb::input::Input;
 use crate::formats::rdb::version::{Family, Version};
 use crate::formats::rdb::{VALKEY_VERSION_WITH_FIELD_TTL, length};
-use crate::keyspace::db::EncodeCursor;
 use crate::types::collection::{Collection, RdbHead};
 use crate::types::list::End;
-use crate::{StrRef, Value};
+use crate::{EncodeCursor, StrRef, Value};
 
 /// RDB type bytes, named after the feature that each added.
 const ORIGINAL: u8 = 15;

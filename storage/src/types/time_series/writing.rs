@@ -1,12 +1,11 @@
 //! Writes a series in the RDB encoding of Redis's module.
 
 use super::{Accumulator, Aggregation, Chunk, Rule, Sample, TimeSeries, canonical};
-use crate::ValueRef;
 use crate::formats::aof::RequestBuilder;
 use crate::formats::rdb::incremental::PartWriter;
 use crate::formats::rdb::module::{module_opcode, type_id};
-use crate::keyspace::db::EncodeCursor;
 use crate::types::collection::{Collection, RdbHead};
+use crate::{EncodeCursor, ValueRef};
 
 /// The encoding of Redis Stack 7.4 to Redis 8.4, which added IGNORE.
 pub(super) const VERSION_WITH_IGNORE: u64 = 8;

@@ -5,8 +5,9 @@ use super::super::{
     dump_for, restore,
 };
 use super::load;
-use crate::keyspace::db::{EncodeCursor, KeyEncoder};
-use crate::{Databases, Hash, Layout, Rng, StoredKey, Thresholds, Value, ValueRef};
+use crate::{
+    Databases, EncodeCursor, Hash, KeyEncoder, Layout, Rng, StoredKey, Thresholds, Value, ValueRef,
+};
 
 type Fields = Vec<(Vec<u8>, Vec<u8>, Option<i64>)>;
 

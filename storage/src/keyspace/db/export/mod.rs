@@ -23,14 +23,14 @@ use std::sync::Arc;
 use self::capture::Capture;
 pub use self::dataset::DatasetExport;
 use super::frozen::SIZE_SAMPLES;
-use super::{Db, EncodeCursor, KeyEncoder, Removed, StoredKey};
+use super::{Db, Removed};
 use crate::formats::aof::RequestEncoder;
 use crate::formats::rdb::{self, Compression, Family};
 use crate::keyspace::entry::Entry;
 use crate::keyspace::tables::SLOTS;
 use crate::keyspace::tier::{Reads, Tier, Unreadable, Window};
 use crate::primitives::table::prefetch;
-use crate::{Kind, StrRef, Usage, ValueRef};
+use crate::{EncodeCursor, KeyEncoder, Kind, StoredKey, StrRef, Usage, ValueRef};
 
 /// A value that takes more memory is sent in parts.
 const WHOLE_VALUE_MAX: usize = 128 << 10;

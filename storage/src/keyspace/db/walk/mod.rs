@@ -11,19 +11,18 @@
 //! the value is deleted or the database is flushed, the walk takes ownership of it.
 
 mod cold;
-mod encoder;
 mod hooks;
 
 use std::collections::VecDeque;
 use std::mem;
 
 use self::cold::ColdQueue;
-pub use self::encoder::{EncodeCursor, KeyEncoder};
 use super::frozen::SIZE_SAMPLES;
-use super::{AnyKey, Db, Removed, StoredKey};
+use super::{AnyKey, Db, Removed};
 use crate::keyspace::entry::{Entry, GENERATION};
 use crate::keyspace::tables::Tables;
 use crate::primitives::access::Access;
+use crate::{EncodeCursor, KeyEncoder, StoredKey};
 
 /// Budget in bytes for saving one value at once; larger values are saved incrementally.
 const VALUE_BUDGET: usize = 64 << 10;

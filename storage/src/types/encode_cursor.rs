@@ -1,22 +1,6 @@
-//! The interface through which snapshots and migrations encode a key in steps.
+//! Where an encoder has stopped within a value, so that snapshots and migrations can write it in steps.
 
-use std::fmt::Debug;
-
-use crate::StoredKey;
 use crate::keyspace::tier::Reads;
-
-/// Serializes keys for a snapshot.
-pub trait KeyEncoder: Debug + Send {
-    /// Starts or resumes writing a key, subtracting the bytes processed from `budget` until it runs out. Always makes
-    /// progress, unless it meets a part that is not loaded. Returns `true` once the key is complete.
-    fn write(
-        &mut self,
-        entry: StoredKey<'_>,
-        at: &mut EncodeCursor,
-        budget: &mut usize,
-        out: &mut Vec<u8>,
-    ) -> bool;
-}
 
 /// Resume point within a partially written key.
 #[derive(Debug, Clone, Default)]

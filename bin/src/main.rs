@@ -10,6 +10,7 @@
 //!   startup.rs    steps that check shares    mistakes.rs    advice on wrong flags and units
 //!   sentinel_conf.rs  the command line that replaces a sentinel.conf
 //!   aliases.rs    the names redis-server and redis-cli    drop_in/  the conventions of other images
+//!   examples.rs   the examples in the help   temp_dir.rs    temporary directories
 //! ```
 
 mod aliases;

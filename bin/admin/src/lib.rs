@@ -17,6 +17,8 @@
 //!   verify/       compares the replicas with their primaries
 //!   import/       copies another server with read commands
 //!   members/      failover, scale, rebalance, drain, remove, recover, repair, database and standby
+//!   interrupt.rs  reports what an interrupted task leaves behind
+//!   time.rs       wall-clock times, as operators write them
 //! ```
 //!
 //! Architecture invariant: this crate is a RESP client. It holds no state that the deployment depends on, so a

@@ -12,6 +12,7 @@
 //!   progress.rs    state shared by the writers and the running scenario
 //!   wait.rs        polling for a condition
 //!   ports.rs       free port selection
+//!   process.rs     launches node processes
 //! ```
 //! A writer sends 0, 1, 2, ... to a list, a set, a stream and (by script) a pair of keys, and increments a counter. It
 //! never retries a write whose outcome is unknown. So a gap means a lost write, a repeat means a duplicate, and a

@@ -9,6 +9,8 @@
 //!   error.rs     error replies                    events.rs      keyspace event classes
 //!   module.rs    built-in equivalents of Redis modules
 //!   stream.rs    the requests of a replication stream
+//!   conflict.rs  errors that stored data causes   value_use.rs   what a command needs from the tier
+//!   conversion.rs table entries without their handler types
 //!   params/      parameters: types, config files, precedence
 //! ```
 //!

@@ -3,7 +3,7 @@
 //! ```text
 //!   parameters ──▶ credentials.rs ──▶ Session::accept, Session::dial ──▶ session/: records in and out
 //!                    ├── files.rs          PEM certificates and keys
-//!                    ├── certificate.rs    validity periods and subject names
+//!                    ├── certificate/      validity periods and subject names
 //!                    ├── algorithms.rs     versions, ciphers and groups by OpenSSL name
 //!                    ├── peers.rs          certificate verification and selection
 //!                    └── session_cache.rs  session resumption

@@ -2,6 +2,7 @@
 //! sleeps in tests.
 
 mod dependencies;
+mod file_maps;
 mod folders;
 mod words;
 

@@ -6,6 +6,7 @@
 //!   server.rs    loads contents into a server and reads them back
 //!   file.rs      reads and writes RDB files
 //!   stream.rs    stream contents
+//!   probabilistic.rs, suggestions.rs samples of those types
 //! ```
 
 mod file;

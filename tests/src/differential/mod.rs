@@ -15,6 +15,7 @@
 //!   state.rs        keyspace dumps
 //!   tolerated/      known, accepted differences
 //!   shrink.rs       minimizes a failing command sequence
+//!   events.rs       normalizes the reference server's keyspace events
 //!   access.rs       compares ACL decisions for random users
 //!   forbidden.rs    checks that random commands cannot reach keys that ACLs deny
 //!   scenario/       several connections, expiry, replicas and limits, one step at a time

@@ -24,6 +24,7 @@
 //!   shards.rs              commands on nodes with several command threads
 //!   shards_replication.rs  replication and restarts of nodes with several command threads
 //!   slot_stats.rs          CPU and network metrics of CLUSTER SLOT-STATS
+//!   client_addresses.rs    `cluster-announce-client-*`
 //!   takeover.rs            concurrent takeovers after the quorum is lost
 //! ```
 

@@ -12,9 +12,10 @@
 //!   identity.rs          another process at a member's address, or with its node ID
 //!   seeded.rs            nodes that are started with cluster-seeds
 //!   settings.rs          users, libraries and parameters for all nodes
+//!   files.rs             incomplete files and small volumes
 //!   fixture.rs           shared setups and waits
 //! ```
-//! Kills under load are covered by `failovers.rs`.
+//! Kills under load are covered by `tests/quick/failovers.rs`.
 
 mod bootstrap;
 mod clients;

@@ -12,7 +12,10 @@
 //!   failover.rs          FAILOVER
 //!   hostile.rs           a primary that sends garbage
 //!   semantics.rs         WAIT, refused commands and status reporting
-//!   path_hashes.rs       a type that no other server accepts
+//!   newer_types.rs       path hashes and JSON, which the reference servers lack
+//!   garnet.rs            ETags, and the TTLs of sorted set members
+//!   probabilistic.rs     filters, sketches and suggestion dictionaries
+//!   fixture.rs           shared waits and comparisons
 //! ```
 
 mod chain;

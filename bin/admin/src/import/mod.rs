@@ -8,6 +8,7 @@
 //!   copy.rs         the first pass
 //!   verify.rs       the second pass
 //!   functions.rs    function libraries
+//!   indexes.rs      search indexes, synonyms and dictionaries
 //!   checkpoint.rs   the position to resume from
 //! ```
 

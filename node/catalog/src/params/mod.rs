@@ -7,11 +7,16 @@
 //!   node_timeout.rs  adaptive or fixed node timeout       sentinel_port.rs  Sentinel port validation
 //!   text.rs          file encodings and line endings      conf.rs           config file syntax
 //!   directives.rs    directives that are not parameters   password.rs       password hashes
-//!   layers.rs        default < file < environment < flag  rewrite.rs        CONFIG REWRITE
+//!   layers/          default < file < environment < flag  rewrite.rs        CONFIG REWRITE
 //!   version.rs       the reported Redis version           sharing.rs        cluster-wide parameters
 //!   modules.rs       `loadmodule` lines                   switch.rs         keywords that mean `yes`
 //!   successor.rs     what a primary's successor must match
 //!   security.rs      token login and the audit log
+//!   endpoint.rs      the endpoint's parameters
+//!   per_database.rs  policies and limits of single databases
+//!   probability.rs   probabilities
+//!   secret_files.rs  secrets that are read from files
+//!   time_series.rs   the time series parameters
 //! ```
 //!
 //! Every source uses the same parser for a parameter, so CONFIG SET accepts whatever CONFIG GET prints.

@@ -5,7 +5,7 @@
 //!   commands.rs    per-command calls, time and failures        errors.rs   error replies by code
 //!   commandlog.rs  slow commands, large requests and replies   latency.rs  latency spikes
 //!   rates.rs       per-second rates                            databases.rs  counters and sizes by database
-//!   traffic.rs     per-thread network counters                 process.rs  process statistics from the OS
+//!   traffic.rs     per-thread network counters                 endpoint.rs  the counters of an entry node
 //!   hot_keys.rs    HOTKEYS: top keys by CPU time and bytes     slots.rs    CLUSTER SLOT-STATS
 //!   diagnosis.rs   DIAGNOSE: runs key_sampler.rs and big_keys.rs while their results are read
 //! ```

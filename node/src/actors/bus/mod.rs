@@ -15,6 +15,7 @@
 //!     ├── auth_failures.rs  logs failed authentication
 //!     ├── channel.rs        connections for pub/sub, slot migration, search and the console
 //!     ├── requests/         concurrent requests over a channel
+//!     ├── settings.rs       identity, timeouts and limits
 //!     └── watch.rs          distinguishes a process exit from a lost link
 //! ```
 //!

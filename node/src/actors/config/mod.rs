@@ -8,7 +8,7 @@
 //!
 //! ```text
 //!   messages.rs ──▶ mod.rs ──▶ driver/     steps the state machine and carries out its effects
-//!                                 │     ├── role.rs        assigns the command thread's replication role
+//!                                 │     ├── host.rs        assigns the command thread's replication role
 //!                                 │     ├── detector.rs    exchanges messages with the failure detector
 //!                                 │     ├── bootstrap.rs   joins a new node to its peers
 //!                                 │     ├── discovery.rs   finds members whose address has changed
@@ -18,11 +18,13 @@
 //!                                 │     └── nodes_conf_import.rs      imports a nodes.conf written by Redis
 //!                                 ├── requests.rs     pending CLUSTER commands
 //!                                 ├── links.rs        chooses the peers to connect to
+//!                                 ├── clean_stop.rs   the record of a clean stop
+//!                                 ├── saved_limit.rs  the record of an inherited memory limit
 //!                                 ├── seeds.rs, names.rs   DNS lookups
 //!                                 └── cluster_view.rs the view published to all threads
 //! ```
 //!
-//! Architecture invariant: the role of the node changes only by the messages that driver/   sends to the command
+//! Architecture invariant: the role of the node changes only by the messages that `driver/` sends to the command
 //! thread.
 
 pub(super) mod clean_stop;

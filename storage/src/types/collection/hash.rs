@@ -1,5 +1,5 @@
 //! Hash serialization: a listpack of alternating fields and values (a ziplist before RDB 10, originally a zipmap), or a
-//! plain sequence of pairs. See `rdb/field_ttl.rs` for fields with TTLs.
+//! plain sequence of pairs. See `formats/rdb/field_ttl.rs` for fields with TTLs.
 
 use std::borrow::Cow;
 use std::ops::Range;

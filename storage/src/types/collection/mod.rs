@@ -82,7 +82,7 @@ pub(crate) enum RdbHead<'a> {
     Count(usize),
 }
 
-/// A value type that is more than one string. The defaults suit a module value, which `rdb/module.rs` finds by its type ID.
+/// A value type that is more than one string. The defaults suit a module value, which `formats/rdb/module.rs` finds by its type ID.
 pub(crate) trait Collection {
     /// Returns the number of elements, members or fields, which estimates the cost of freeing it.
     fn size(&self) -> usize;

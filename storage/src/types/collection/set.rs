@@ -1,5 +1,5 @@
 //! Set serialization: an intset, plain members, or a listpack (RDB 11 and later, so it is read but never written). See
-//! `rdb/field_ttl.rs` for members with TTLs.
+//! `formats/rdb/field_ttl.rs` for members with TTLs.
 //!
 //! `write_rdb` and `aof_request` encode a part of the value per call and return `true` when it is complete. The cursor
 //! `at` records where to continue.

@@ -1,7 +1,7 @@
 //! Streams: append-only logs of entries, with consumer groups.
 //!
 //! ```text
-//!   Stream ──┬── nodes (node.rs): blocks of consecutive entries
+//!   Stream ──┬── nodes (node/): blocks of consecutive entries
 //!            ├── groups (group.rs): consumers and pending entries
 //!            └── producers (producers.rs): idempotency records
 //!

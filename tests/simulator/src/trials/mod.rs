@@ -14,6 +14,10 @@
 //!   keys.rs, churn.rs            the clients and the promises
 //!   endpoint.rs                  an application that must notice no fault
 //!   pair.rs                      two nodes that lose one another during a switchover
+//!   healing.rs                   a replica with a key that its primary lacks
+//!   search.rs                    replaces a search index
+//!   verdict.rs                   checks the verdict of `almandine status`
+//!   report.rs                    reports the result of a trial
 //!   contract/                    stories that check the promises of each mode, with their bounds
 //!   one_server/                  schedules that compare the endpoint with one server
 //!   sites/                       operations and schedules for an active site and its standby

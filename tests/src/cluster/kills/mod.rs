@@ -6,9 +6,9 @@
 //! holds a node's Raft log and cluster state on disk.
 //!
 //! ```text
-//!   kills.rs             setup, load, kill, restart and checks
-//!   kills/changer.rs     a client that changes the topology
-//!   kills/persisted.rs   reads the metadata store of a stopped node
+//!   mod.rs         setup, load, kill, restart and checks
+//!   changer.rs     a client that changes the topology
+//!   persisted.rs   reads the metadata store of a stopped node
 //! ```
 
 mod changer;

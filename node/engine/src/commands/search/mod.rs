@@ -1,4 +1,4 @@
-//! The FT commands. `almandine_search` parses and runs them; `execution/search.rs` continues those that yield.
+//! The FT commands. `almandine_search` parses and runs them; `execution/search/` continues those that yield.
 
 mod config;
 mod definitions;

@@ -1,6 +1,6 @@
 //! CLUSTER SETTINGS: users, roles, function libraries and parameters that are stored in the Raft log.
 //!
-//! A handler only proposes. `shard/settings.rs` applies the committed entry, in the same way on every node.
+//! A handler only proposes. `execution/settings/` applies the committed entry, in the same way on every node.
 
 mod apply;
 mod drafts;

@@ -1,6 +1,6 @@
 //! Checks that the folders of a crate follow the layering in `docs/architecture.md`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use super::{ARCHITECTURE_PAGE, Source, assert_none, root, sources};
@@ -39,7 +39,7 @@ impl Layers {
     }
 
     /// Returns an error for each reference from `source` to a higher layer.
-    fn violations(&self, source: &Source) -> Vec<String> {
+    fn violations(&self, source: &Source, aliases: &Aliases) -> Vec<String> {
         let rank = |name: &str| {
             self.layers
                 .iter()
@@ -48,13 +48,54 @@ impl Layers {
         let Some(own) = self.layer_of(&source.path) else {
             return Vec::new();
         };
-        let referenced = referenced_paths(source);
+        let referenced = aliases.resolved_paths(source);
         let layers = referenced.iter().filter_map(|path| self.layer_of(path));
-        // A name that the crate's root re-exports counts as part of the highest layer.
+        // A name that the crate's root defines counts as part of the highest layer.
         let above = layers.filter(|layer| Some(rank(layer).unwrap_or(0)) < rank(own));
         let errors =
             above.map(|layer| format!("{} depends on the higher layer {layer}", source.path));
         errors.collect()
+    }
+}
+
+/// The names that the roots of the crates import or re-export. A reference to one depends on the module that defines it.
+#[derive(Default)]
+struct Aliases {
+    /// Maps `cluster/src/id` to `cluster/src/primitives/id`, for example.
+    targets: BTreeMap<String, String>,
+}
+
+impl Aliases {
+    fn of(sources: &[Source]) -> Aliases {
+        let mut targets = BTreeMap::new();
+        for source in sources {
+            let folder = format!("{}/src", source.package);
+            if source.path != format!("{folder}/lib.rs") {
+                continue;
+            }
+            let code: String = source.product().map(|(_, line)| line.trim()).collect();
+            let trees = code.split("use ").skip(1);
+            for path in trees.flat_map(|tree| expand(tree).0) {
+                let path = path
+                    .trim_start_matches("self::")
+                    .trim_start_matches("crate::");
+                if let Some((_, name)) = path.rsplit_once("::") {
+                    let target = format!("{folder}/{}", path.replace("::", "/"));
+                    targets.insert(format!("{folder}/{name}"), target);
+                }
+            }
+        }
+        Aliases { targets }
+    }
+
+    /// Like [`referenced_paths`], but replaces a path that starts with an alias by the target of that alias.
+    fn resolved_paths(&self, source: &Source) -> BTreeSet<String> {
+        let depth = source.package.split('/').count() + 2;
+        let resolve = |path: String| {
+            let start = Vec::from_iter(path.split('/').take(depth)).join("/");
+            self.targets.get(&start).cloned().unwrap_or(path)
+        };
+        referenced_paths(source).into_iter().map(resolve).collect()
     }
 }
 
@@ -110,6 +151,7 @@ fn listed() -> Vec<Layers> {
 #[test]
 fn modules_depend_only_on_lower_layers() {
     let (sources, listed) = (sources(), listed());
+    let aliases = Aliases::of(&sources);
     let product = || sources.iter().filter(|source| !source.is_test());
     let mut errors = Vec::new();
     for layers in &listed {
@@ -117,9 +159,12 @@ fn modules_depend_only_on_lower_layers() {
         let actual: BTreeSet<&str> = actual.collect();
         let names = layers.layers.iter().flatten().map(String::as_str);
         assert_eq!(actual, names.collect(), "the folders of {}", layers.folder);
-        errors.extend(product().flat_map(|source| layers.violations(source)));
+        errors.extend(product().flat_map(|source| layers.violations(source, &aliases)));
     }
-    for source in product().filter(|source| source.package.starts_with("node")) {
+    let needs_row = |source: &&Source| {
+        source.package.starts_with("node") || source.path.starts_with("cluster/src/")
+    };
+    for source in product().filter(needs_row) {
         let is_in_folder = source.path.split('/').count() > source.package.split('/').count() + 2;
         if is_in_folder
             && !listed
@@ -142,7 +187,7 @@ fn detects_violations_in_any_import_style() {
             path: "node/engine/src/stats/meter.rs".to_owned(),
             text: text.to_owned(),
         };
-        layers.violations(&source).len()
+        layers.violations(&source, &Aliases::default()).len()
     };
     assert_eq!(
         count("use crate::clients::User;\nuse super::Stats;\n// crate::shard"),
@@ -154,6 +199,46 @@ fn detects_violations_in_any_import_style() {
         1
     );
     assert_eq!(count("fn f(_: &super::super::shard::Shard) {}"), 1);
+}
+
+#[test]
+fn a_reexport_counts_as_the_folder_that_defines_it() {
+    let source = |path: &str, text: &str| Source {
+        package: "cluster",
+        path: format!("cluster/src/{path}"),
+        text: text.to_owned(),
+    };
+    let crate_root = "pub use self::bus::{duplicates, frame};\nuse primitives::encoding;";
+    let aliases = Aliases::of(&[source("lib.rs", crate_root)]);
+    let layers =
+        Layers::parse_row("| `cluster/src` | `bus` → `topology` → `primitives` |").expect("a row");
+    let violations = |text: &str| layers.violations(&source("topology/mod.rs", text), &aliases);
+    assert_eq!(violations("use crate::encoding::bytes;"), [""; 0]);
+    assert_eq!(
+        violations("use crate::frame::Body;"),
+        ["cluster/src/topology/mod.rs depends on the higher layer bus"]
+    );
+}
+
+/// A value can be in the tier or compressed, so the table joins these folders to `keyspace`. They need nothing else of it.
+#[test]
+fn types_and_formats_know_no_database() {
+    const LOWER: [&str; 2] = ["storage/src/types/", "storage/src/formats/"];
+    const ALLOWED: [&str; 2] = ["tier", "compression"];
+    let sources = sources();
+    let aliases = Aliases::of(&sources);
+    let is_lower = |source: &&Source| LOWER.iter().any(|it| source.path.starts_with(it));
+    let mut errors = Vec::new();
+    for source in sources.iter().filter(is_lower) {
+        for path in aliases.resolved_paths(source) {
+            if let Some(rest) = path.strip_prefix("storage/src/keyspace/")
+                && !ALLOWED.iter().any(|it| rest.starts_with(it))
+            {
+                errors.push(format!("{} depends on {path}", source.path));
+            }
+        }
+    }
+    assert_none("module layering violations", errors);
 }
 
 #[test]

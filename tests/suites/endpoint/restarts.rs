@@ -47,7 +47,7 @@ impl Tally {
 
 /// Starts HAProxy with the manual's settings for the endpoint.
 fn start_haproxy(group: &Deployment, port: u16, dir: &Directory) -> BackgroundProcess {
-    let manual = fs::read_to_string("../docs/guides/haproxy.md").expect("read the manual");
+    let manual = fs::read_to_string("../docs/guides/connect.md").expect("read the manual");
     let section = manual
         .split("listen endpoint\n")
         .nth(1)

@@ -13,7 +13,7 @@ const FILES: [&str; 4] = [
     "deploy/compose.yaml",
     "deploy/helm/almandine/templates/proxy.yaml",
     "deploy/kubernetes/primary.yaml",
-    "docs/guides/haproxy.md",
+    "docs/guides/connect.md",
 ];
 
 fn check_settings(file: &str) -> String {

@@ -94,10 +94,19 @@ fn is_durable(node: &Node) -> bool {
     node.get("ack_mode") == Some("durable")
 }
 
+fn is_known_to_lack_replicas(node: &Node) -> bool {
+    // INFO has this field only while `min-replicas-to-write` is in force.
+    let Some(good) = node.number("min_slaves_good_slaves") else {
+        return false;
+    };
+    // A user that may not run CONFIG GET cannot tell, and the node is not reported as failing on a guess.
+    let Some(required) = node.numeric_param("min-replicas-to-write") else {
+        return false;
+    };
+    good < required as u64
+}
+
 fn state(deployment: &Deployment, node: &Node) -> State {
-    let lacks_replicas = node
-        .number("min_slaves_good_slaves")
-        .is_some_and(|good| Some(good as usize) < node.numeric_param("min-replicas-to-write"));
     // The primary of a standby keeps its copy until the snapshot of a full resync has arrived.
     let serves_copy =
         node.site_link().is_some() && node.number("site_synced_slots") == Some(SLOTS as u64);
@@ -114,7 +123,7 @@ fn state(deployment: &Deployment, node: &Node) -> State {
         Some("waiting") => State::Waiting,
         _ if node.get("role") != Some("master") => State::Waiting,
         Some("no-replicas") => State::NoReplicas,
-        _ if lacks_replicas => State::NoReplicas,
+        _ if is_known_to_lack_replicas(node) => State::NoReplicas,
         _ => State::Up,
     }
 }

@@ -278,7 +278,6 @@ impl Primary {
     }
 
     fn write(&mut self, group: &Group, options: Options) -> Result<Vec<Row>> {
-        // Adding entries overwrites nothing, so a busy stream need not be watched.
         let mut watches_keys = true;
         for _ in 0..ATTEMPTS {
             let mut requests = Requests::default();
@@ -296,12 +295,17 @@ impl Primary {
             let current = self.read(&Vec::from_iter(group))?;
             let rows = judge(group, &current, &self.evidence, options);
             let restores = rows.iter().any(|it| it.verdict == Verdict::Restore);
-            if std::mem::replace(&mut watches_keys, restores) || !restores {
-                let replies = transaction(group, &current, &rows).run(&mut self.connection)?;
-                if replies.last().is_some_and(|it| !it.is_null()) {
-                    return Ok(rows);
-                }
+            if restores && !watches_keys {
+                // Without WATCH, a client's write since the read would be overwritten.
+                watches_keys = true;
+                continue;
             }
+            let replies = transaction(group, &current, &rows).run(&mut self.connection)?;
+            if replies.last().is_some_and(|it| !it.is_null()) {
+                return Ok(rows);
+            }
+            // Adding entries overwrites nothing, so the next attempt need not watch a busy stream.
+            watches_keys = restores;
         }
         bail!("{} changes all the time", output::word(&group[0].key.1))
     }

@@ -77,7 +77,8 @@ fn check(flags: &Flags, maxmemory: u64) -> Result<()> {
 }
 
 fn is_lowered(from: u64, to: u64) -> bool {
-    !(1..=to).contains(&from)
+    let was_unlimited = from == 0;
+    was_unlimited || from > to
 }
 
 /// Whether the node has no data, or another node of its shard has replied.

@@ -158,10 +158,11 @@ impl Checks<'_> {
                 .map(|it| &it.zone),
         );
         let confined = list(deployment.primaries().filter(|primary| {
-            let shares_zone = deployment
+            let has_replicas = deployment.replicas_of(primary).next().is_some();
+            let all_share_zone = deployment
                 .replicas_of(primary)
-                .map(|it| it.zone == primary.zone && it.region() == primary.region());
-            zones.len() > 1 && primary.zone.is_some() && shares_zone.min() == Some(true)
+                .all(|it| it.zone == primary.zone && it.region() == primary.region());
+            zones.len() > 1 && primary.zone.is_some() && has_replicas && all_share_zone
         }));
         if !confined.is_empty() {
             self.add(

@@ -224,7 +224,13 @@ async fn serve(
     links.borrow_mut().retain(|&(known, _), (_, sessions)| {
         keeps_closed || is_member(known) || sessions.strong_count() > 0
     });
-    if is_member(peer) == is_remote || (is_remote && links.borrow().len() >= LINKS_MAX) {
+    let is_admitted = if is_remote {
+        // The other site names its nodes itself. With a member's ID, it could replace that member's link.
+        !is_member(peer) && links.borrow().len() < LINKS_MAX
+    } else {
+        is_member(peer)
+    };
+    if !is_admitted {
         return None;
     }
     drop(view);

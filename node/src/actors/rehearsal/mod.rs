@@ -112,11 +112,24 @@ async fn run(node: Arc<Node>, handshakes: Handshakes, requested: Arc<Notify>) {
         log.update(&outcome.defects);
         node.rehearsals.finish(outcome);
         sleep(INTERVAL_MIN).await;
-        let finished = Instant::now();
-        while timeout(POLL_INTERVAL, requested.notified()).await.is_err()
-            && (node.debug_flags.cron_is_off.load(Ordering::Relaxed)
-                || (finished.elapsed() < interval(&node) && !comparisons.are_due(&node)))
-        {}
+        wait_until_due(&node, &comparisons, &requested).await;
+    }
+}
+
+/// Returns when a rehearsal is requested, the interval has passed, or a change calls for a new comparison.
+async fn wait_until_due(node: &Node, comparisons: &Comparisons, requested: &Notify) {
+    let began = Instant::now();
+    loop {
+        let request = timeout(POLL_INTERVAL, requested.notified()).await;
+        if request.is_ok() {
+            return;
+        }
+        if node.debug_flags.cron_is_off.load(Ordering::Relaxed) {
+            continue;
+        }
+        if began.elapsed() >= interval(node) || comparisons.are_due(node) {
+            return;
+        }
     }
 }
 

@@ -144,10 +144,15 @@ pub(crate) fn update_for(catalog: &Catalog, known: &Catalog, stored: &Settings) 
         .map(|key| (key.clone(), stored.get(key).cloned()))
         .collect();
     let mut update = SettingsUpdate { expected, entries };
-    if changed.iter().any(|entry| catalog.is_newer(*entry)) || stored.check_size(&update).is_err() {
+    let required = Vec::from_iter(
+        changed
+            .iter()
+            .map(|entry| catalog.required_features(*entry)),
+    );
+    if required.iter().any(|it| it.search_options) || stored.check_size(&update).is_err() {
         update.extend_settings();
     }
-    if changed.iter().any(|entry| catalog.is_recent(*entry)) {
+    if required.iter().any(|it| it.search_languages) {
         update.require_search_languages();
     }
     update

@@ -48,7 +48,9 @@ impl Job {
         let Some(shards) = &self.shards else {
             return Ok(vec![Box::pin(self.compute(part, Role::Whole)).await?]);
         };
-        if (part.is_newer() || self.operation == Operation::Profile) && self.has_older_node() {
+        if (part.needs_search_options() || self.operation == Operation::Profile)
+            && self.has_older_node()
+        {
             return Err(Error::Cluster(
                 "ERR A node runs a release without this feature; upgrade it first".into(),
             ));

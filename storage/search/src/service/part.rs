@@ -45,7 +45,7 @@ pub(super) enum Part {
 
 impl Part {
     /// Whether releases before cluster version 9 cannot answer.
-    pub(super) fn is_newer(&self) -> bool {
+    pub(super) fn needs_search_options(&self) -> bool {
         !matches!(
             self,
             Part::Statistics(_) | Part::Rows(..) | Part::Figures | Part::Tags | Part::Deletion

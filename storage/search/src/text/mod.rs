@@ -25,7 +25,7 @@ impl Language {
     pub(crate) const ENGLISH: Language = Language::Snowball(Algorithm::English);
 
     /// Whether releases before cluster version 16 refuse it.
-    pub(crate) fn is_recent(self) -> bool {
+    pub(crate) fn needs_search_languages(self) -> bool {
         matches!(self, Language::Snowball3(algorithm) if algorithm != frostem::Algorithm::Russian)
     }
 

@@ -109,10 +109,11 @@ fn admit(call: &NodeCall<'_>) -> CommandResult {
     )?;
     if let Some(definition) = catalog.preview(&command(call)?).map_err(failure)? {
         rights::require_prefixes(call, definition.prefixes(), Permissions::READ)?;
-        if definition.has_newer_options() {
+        let required = definition.required_features();
+        if required.search_options {
             require_feature(call, Feature::SearchOptions)?;
         }
-        if definition.has_recent_options() {
+        if required.search_languages {
             require_feature(call, Feature::SearchLanguages)?;
         }
     }

@@ -25,6 +25,17 @@ impl Entry<'_> {
     pub const CLUSTER_BYTES_MAX: usize = 1 << 20;
 }
 
+/// The features of the cluster version that an entry uses, beyond search itself.
+///
+/// The highest version alone would not do, because each feature adds a separate mark to the Raft log.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RequiredFeatures {
+    /// Cluster version 9: synonyms, dictionaries and further options of an index.
+    pub search_options: bool,
+    /// Cluster version 16: further languages, and SVS-VAMANA.
+    pub search_languages: bool,
+}
+
 fn command(words: &[&[u8]]) -> Command {
     words.iter().map(|word| word.to_vec()).collect()
 }
@@ -168,28 +179,22 @@ impl Catalog {
         self.has(entry).then(|| encode_commands(&commands))
     }
 
-    /// Whether releases before cluster version 9 cannot load an entry.
-    pub fn is_newer(&self, entry: Entry<'_>) -> bool {
+    /// Returns what a release must support to load an entry.
+    pub fn required_features(&self, entry: Entry<'_>) -> RequiredFeatures {
         match entry {
             Entry::Index(name) => {
-                self.synonyms.contains_key(name)
-                    || self
-                        .definitions
-                        .get(name)
-                        .is_some_and(|index| index.has_newer_options())
+                let definition = self.definitions.get(name);
+                let mut required = definition
+                    .map(|index| index.required_features())
+                    .unwrap_or_default();
+                required.search_options |= self.synonyms.contains_key(name);
+                required
             }
-            Entry::Dictionary(_) => true,
+            Entry::Dictionary(_) => RequiredFeatures {
+                search_options: true,
+                search_languages: false,
+            },
         }
-    }
-
-    /// Whether releases before cluster version 16 cannot load an entry.
-    pub fn is_recent(&self, entry: Entry<'_>) -> bool {
-        let Entry::Index(name) = entry else {
-            return false;
-        };
-        self.definitions
-            .get(name)
-            .is_some_and(|index| index.has_recent_options())
     }
 
     /// Takes over an entry of another catalog, which is faster than loading it again.

@@ -1,7 +1,7 @@
 //! Compares the keys of a quarantine file with the active site, and restores those that no client has written since.
 //!
 //! A group is judged again under WATCH and written in one transaction, so a concurrent write always wins. A repeated run
-//! finds restored keys equal. Only stream entries need a *receipt*: a set of those that were added.
+//! finds restored keys equal. Stream entries get new IDs, so a set records those that were added.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::Duration;
@@ -28,7 +28,7 @@ const WINDOW_BYTES: usize = 16 << 10;
 /// How often a group is judged again after a client has written one of its keys.
 const ATTEMPTS: usize = 20;
 /// Thirty days.
-const RECEIPT_SECONDS: &[u8] = b"2592000";
+const ADDED_ENTRIES_SECONDS: &[u8] = b"2592000";
 
 const WRITTEN: &str = "a client has written it since";
 const UNPROVEN: &str = "a client may have written it since";
@@ -100,8 +100,8 @@ impl Row {
 struct Current {
     state: State,
     kind: String,
-    /// Which of the lost entries have a receipt.
-    receipts: Vec<bool>,
+    /// For each lost entry, whether an earlier run has added it.
+    were_added: Vec<bool>,
 }
 
 struct Primary {
@@ -249,14 +249,14 @@ impl Primary {
             ]);
             requests.push(&[b"PEXPIRETIME", &loss.key.1]);
             if !loss.entries.is_empty() {
-                requests.push(&Receipt::of(loss).request(b"SMISMEMBER"));
+                requests.push(&AddedEntries::of(loss).request(b"SMISMEMBER"));
             }
         }
         let mut replies = requests.run(&mut self.connection)?.into_iter();
         self.evidence.catch_up(&mut self.connection)?;
         let currents = losses.iter().enumerate().map(|(at, loss)| {
             let (value, expiry) = (replies.nth(1)?, replies.next()?.integer()?);
-            let receipts = match loss.entries.is_empty() {
+            let were_added = match loss.entries.is_empty() {
                 true => Vec::new(),
                 false => replies.next()?.elements()?,
             };
@@ -269,7 +269,10 @@ impl Primary {
                     _ => State::Missing,
                 },
                 kind: sizes[3 * at + 2].text()?,
-                receipts: receipts.iter().map(|it| it.integer() == Some(1)).collect(),
+                were_added: were_added
+                    .iter()
+                    .map(|it| it.integer() == Some(1))
+                    .collect(),
             })
         });
         currents
@@ -288,7 +291,7 @@ impl Primary {
                     requests.push(&[b"WATCH", &loss.key.1]);
                 }
                 if !loss.entries.is_empty() {
-                    requests.push(&[b"WATCH", &Receipt::of(loss).key]);
+                    requests.push(&[b"WATCH", &AddedEntries::of(loss).key]);
                 }
             }
             requests.run(&mut self.connection)?;
@@ -338,7 +341,7 @@ fn transaction(group: &Group, current: &[Current], rows: &[Row]) -> Requests {
                 for (entry, _) in loss
                     .entries
                     .iter()
-                    .zip(&current.receipts)
+                    .zip(&current.were_added)
                     .filter(|it| !it.1)
                 {
                     let fields = entry[1..].iter().map(|it| &it[..]);
@@ -349,10 +352,10 @@ fn transaction(group: &Group, current: &[Current], rows: &[Row]) -> Requests {
             }
         }
         if !loss.entries.is_empty() {
-            let receipt = Receipt::of(loss);
-            requests.push(&receipt.request(b"SADD"));
-            requests.push(&[b"EXPIRE", &receipt.key, RECEIPT_SECONDS]);
-            requests.push(&[b"BLESS", b"SET", &receipt.key, b"NO-EVICT"]);
+            let added = AddedEntries::of(loss);
+            requests.push(&added.request(b"SADD"));
+            requests.push(&[b"EXPIRE", &added.key, ADDED_ENTRIES_SECONDS]);
+            requests.push(&[b"BLESS", b"SET", &added.key, b"NO-EVICT"]);
         }
     }
     requests.push(&[b"EXEC"]);
@@ -360,13 +363,13 @@ fn transaction(group: &Group, current: &[Current], rows: &[Row]) -> Requests {
 }
 
 /// The set, in a stream's slot, that records which lost entries it has got back.
-struct Receipt {
+struct AddedEntries {
     key: Vec<u8>,
     members: Vec<Vec<u8>>,
 }
 
-impl Receipt {
-    fn of(loss: &Loss) -> Receipt {
+impl AddedEntries {
+    fn of(loss: &Loss) -> AddedEntries {
         let slot = Slot::of(&loss.key.1);
         let tag = (0_u32..).find(|tag| Slot::of(tag.to_string().as_bytes()) == slot);
         let prefix = format!(
@@ -374,7 +377,7 @@ impl Receipt {
             tag.expect("every slot has a tag")
         );
         let member = |entry: &Vec<Vec<u8>>| Sha256::digest(entry.join(&0))[..16].to_vec();
-        Receipt {
+        AddedEntries {
             key: [prefix.as_bytes(), &loss.key.1].concat(),
             members: loss.entries.iter().map(member).collect(),
         }
@@ -473,7 +476,7 @@ fn judge(group: &Group, current: &[Current], evidence: &Evidence, options: Optio
             && !loss.entries.is_empty()
             && !loss.after.is_missing(Time::now().0)
         {
-            row.added_entries = current.receipts.iter().filter(|it| !**it).count() as u64;
+            row.added_entries = current.were_added.iter().filter(|it| !**it).count() as u64;
             if !loss.has_other_writes {
                 let verdict = if row.added_entries > 0 {
                     Verdict::Merge

@@ -20,10 +20,10 @@ use almandine_storage::formats::meta_store::{self, MetaStore};
 use tracing::{info, warn};
 
 use super::clean_stop::CleanStop;
-use super::removed_file::{FileState, OnRemovedFile, is_missing, receipt};
+use super::removed_file::{FileState, OnRemovedFile, export_stamp, is_missing};
 use super::{cluster_view, nodes_conf_import};
 use crate::actors::listener;
-use crate::actors::meta_store::messages::RECEIPT_KEY;
+use crate::actors::meta_store::messages::EXPORT_STAMP_KEY;
 
 /// The cluster state of a node that has not contacted any peer yet.
 #[derive(Debug)]
@@ -233,9 +233,12 @@ fn check_config_file(
     let (path, incarnation) = (config_file(params), machine.identity().incarnation);
     let found = FileState::of(&path, records, incarnation);
     nodes_conf_import::set_aside_unless_newer(&path, machine.logged_epoch(), &timestamp())?;
-    // Renew the receipt, because this run may end before its first export.
+    // Renew the export stamp, because this run may end before its first export.
     if found == FileState::Recorded && !is_missing(&path) {
-        let renewed = (RECEIPT_KEY.to_vec(), Some(receipt(&path, incarnation)));
+        let renewed = (
+            EXPORT_STAMP_KEY.to_vec(),
+            Some(export_stamp(&path, incarnation)),
+        );
         meta_store
             .commit(&[renewed])
             .map_err(|error| describe(&error))?;

@@ -1,7 +1,7 @@
 //! Detects that an operator has removed `cluster-config-file`, which is how scripts reset a Redis node.
 //!
-//! The file can also be missing because it was never written. Once it is durable, `MetaStoreActor` therefore stores a
-//! *receipt* that names the run and the file. A missing file counts as removed only if the receipt
+//! The file can also be missing because it was never written. Once it is durable, `MetaStoreActor` therefore stores an
+//! *export stamp* that names the run and the file. A missing file counts as removed only if the export stamp
 //! describes the previous run, under the same file name.
 
 use std::io::ErrorKind;
@@ -9,7 +9,7 @@ use std::path::Path;
 
 use almandine_cluster::record::Records;
 
-use crate::actors::meta_store::messages::RECEIPT_KEY;
+use crate::actors::meta_store::messages::EXPORT_STAMP_KEY;
 
 /// What a node does at startup if the file has been removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub enum OnRemovedFile {
 pub(super) enum FileState {
     /// It exists, or this is a new node.
     Unrecorded,
-    /// It exists, and has a receipt.
+    /// It exists, and has an export stamp.
     Recorded,
     /// It may never have been written.
     Missing,
@@ -34,8 +34,8 @@ pub(super) enum FileState {
 impl FileState {
     /// `incarnation` is that of the run that is starting.
     pub(super) fn of(path: &Path, records: &Records, incarnation: u64) -> FileState {
-        let has_receipt = records.get(RECEIPT_KEY) == Some(&receipt(path, incarnation - 1));
-        match (is_missing(path), has_receipt) {
+        let has_stamp = records.get(EXPORT_STAMP_KEY) == Some(&export_stamp(path, incarnation - 1));
+        match (is_missing(path), has_stamp) {
             (false, false) => FileState::Unrecorded,
             (false, true) => FileState::Recorded,
             (true, false) => FileState::Missing,
@@ -49,7 +49,7 @@ pub(super) fn is_missing(path: &Path) -> bool {
     (path.symlink_metadata()).is_err_and(|error| error.kind() == ErrorKind::NotFound)
 }
 
-pub(super) fn receipt(path: &Path, incarnation: u64) -> Vec<u8> {
+pub(super) fn export_stamp(path: &Path, incarnation: u64) -> Vec<u8> {
     let name = path.file_name().unwrap_or_default().display();
     format!("{incarnation} {name}").into_bytes()
 }
@@ -59,16 +59,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_receipt_of_the_previous_run_proves_a_removal() {
+    fn only_a_stamp_of_the_previous_run_proves_a_removal() {
         let path = Path::new("no-such-directory/nodes.conf");
-        let state = |receipt: Option<Vec<u8>>| {
-            let records = Records::from_iter(receipt.map(|it| (RECEIPT_KEY.to_vec(), it)));
+        let state = |stamp: Option<Vec<u8>>| {
+            let records = Records::from_iter(stamp.map(|it| (EXPORT_STAMP_KEY.to_vec(), it)));
             FileState::of(path, &records, 5)
         };
-        assert_eq!(state(Some(receipt(path, 4))), FileState::Removed);
-        // A crash before the first export, or an upgrade from a release without receipts.
+        assert_eq!(state(Some(export_stamp(path, 4))), FileState::Removed);
+        // A crash before the first export, or an upgrade from a release without export stamps.
         assert_eq!(state(None), FileState::Missing);
         // Such a release has run in between.
-        assert_eq!(state(Some(receipt(path, 3))), FileState::Missing);
+        assert_eq!(state(Some(export_stamp(path, 3))), FileState::Missing);
     }
 }

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use actix::Message;
 use almandine_storage::formats::meta_store::Change;
 
-/// The key under which [`Export::receipt`] is stored. Earlier releases ignore it.
-pub const RECEIPT_KEY: &[u8] = b"x";
+/// The key under which [`Export::stamp`] is stored. Earlier releases ignore it.
+pub const EXPORT_STAMP_KEY: &[u8] = b"x";
 
 /// Persists changes atomically. Sent by `ConfigActor`, which receives [`Persisted`]. If it fails, the process exits.
 #[derive(Debug, Message)]
@@ -34,5 +34,5 @@ pub struct Export {
     pub path: PathBuf,
     pub text: String,
     /// Stored once the file is durable, and deleted if a missing file cannot be written.
-    pub receipt: Vec<u8>,
+    pub stamp: Vec<u8>,
 }

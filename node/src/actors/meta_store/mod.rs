@@ -20,7 +20,7 @@ use almandine_storage::formats::disk::replace_file;
 use almandine_storage::formats::meta_store::{Change, MetaStore, MetaStoreError};
 use tracing::{error, warn};
 
-use self::messages::{Commit, Export, Persisted, RECEIPT_KEY};
+use self::messages::{Commit, EXPORT_STAMP_KEY, Export, Persisted};
 use super::exit_guard::ExitGuard;
 
 /// Mailbox capacity. Applies to `send` but not to `do_send`.
@@ -41,7 +41,7 @@ pub struct MetaStoreActor {
     /// Whether the store still holds the disk space that it set aside for commits on a full disk.
     has_reserved_space: bool,
     /// The last change that an export has committed.
-    receipt: Option<Change>,
+    stamp: Option<Change>,
     _exit_guard: ExitGuard,
 }
 
@@ -55,7 +55,7 @@ impl MetaStoreActor {
             waiting: Vec::new(),
             changes: Vec::new(),
             are_independent: false,
-            receipt: None,
+            stamp: None,
             _exit_guard: exit_guard,
         }
     }
@@ -139,19 +139,11 @@ impl Handler<WritePending> for MetaStoreActor {
 impl Handler<Export> for MetaStoreActor {
     type Result = ();
 
-    fn handle(
-        &mut self,
-        Export {
-            path,
-            text,
-            receipt,
-        }: Export,
-        _: &mut Context<Self>,
-    ) {
+    fn handle(&mut self, Export { path, text, stamp }: Export, _: &mut Context<Self>) {
         // The export must not be ahead of the metadata store.
         self.write_pending();
-        let receipt = match replace_file(&path, &[text.as_bytes()], 0o666) {
-            Ok(()) => Some(receipt),
+        let stamp = match replace_file(&path, &[text.as_bytes()], 0o666) {
+            Ok(()) => Some(stamp),
             Err(error) => {
                 warn!(%error, path = %path.display(), "Cannot write cluster-config-file");
                 if path.exists() {
@@ -160,12 +152,12 @@ impl Handler<Export> for MetaStoreActor {
                 None
             }
         };
-        let change = (RECEIPT_KEY.to_vec(), receipt);
-        if self.receipt.as_ref() != Some(&change) {
+        let change = (EXPORT_STAMP_KEY.to_vec(), stamp);
+        if self.stamp.as_ref() != Some(&change) {
             if let Err(error) = self.store.commit(slice::from_ref(&change)) {
                 fatal(&error);
             }
-            self.receipt = Some(change);
+            self.stamp = Some(change);
         }
     }
 }

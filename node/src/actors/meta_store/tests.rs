@@ -111,7 +111,7 @@ fn exports_config_file() {
         addr.do_send(Export {
             path: path.clone(),
             text: "one node\n".to_owned(),
-            receipt: b"first run".to_vec(),
+            stamp: b"first run".to_vec(),
         });
         assert_eq!(fixture.persisted.recv(), Ok(1));
         addr.do_send(commit(2));

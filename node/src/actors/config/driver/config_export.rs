@@ -7,7 +7,7 @@ use almandine_cluster::nodes_conf;
 use almandine_cluster::topology::Topology;
 
 use super::ClusterDriver;
-use crate::actors::config::removed_file::{is_missing, receipt};
+use crate::actors::config::removed_file::{export_stamp, is_missing};
 use crate::actors::meta_store::messages::Export;
 
 /// Minimum ticks between exports (1 s). An export costs as much disk time as several commits and is not urgent.
@@ -79,11 +79,7 @@ impl ClusterDriver {
         let text = nodes_conf::write(&cluster_view.view(&cluster.observations()));
         (self.config_export.exported, self.config_export.delay) = (exported, INTERVAL_TICKS);
         let path = self.config_export.path.clone();
-        let receipt = receipt(&path, self.machine.identity().incarnation);
-        self.meta_store.do_send(Export {
-            path,
-            text,
-            receipt,
-        });
+        let stamp = export_stamp(&path, self.machine.identity().incarnation);
+        self.meta_store.do_send(Export { path, text, stamp });
     }
 }

@@ -9,7 +9,7 @@
 //! | `ConfigActor` | config | the cluster state machine | the process exits |
 //! | `ListenerActor` | control | listening sockets | it is restarted |
 //! | `RehearsalActor` | control | the checks of what a failover would need | the process exits |
-//! | `HistoryActor` | control | the file of incidents | the process exits |
+//! | `IncidentFileActor` | control | the file of incidents | the process exits |
 //! | `HttpActor` | http | HTTP connections, and the console's bus connections | it is restarted |
 //! | `ConnectionActor` | worker k | a client's socket and session | the client is disconnected |
 //! | `EndpointActor` | worker k | the endpoint's connections, and links to the primaries | the process exits |
@@ -43,8 +43,8 @@ pub mod endpoint;
 pub mod exit_guard;
 pub mod failure_detector;
 pub mod handshake;
-mod history;
 pub mod http;
+mod incident_file;
 pub mod listener;
 pub mod meta_store;
 pub mod migration;

@@ -75,7 +75,7 @@ pub enum Effect {
     /// Start a rehearsal without waiting for the next regular one.
     Rehearse,
     /// An incident was recorded: store the history.
-    SaveHistory,
+    SaveIncidents,
     /// The inherited memory limit has changed: store it.
     SaveInheritedLimit,
     /// Start or abort a shutdown.

@@ -178,7 +178,7 @@ impl Node {
     fn record(&self, at_ms: u64, event: Event) -> bool {
         let is_new = self.incidents.add(&Incident { at_ms, event });
         if is_new {
-            self.effects.emit(Effect::SaveHistory);
+            self.effects.emit(Effect::SaveIncidents);
         }
         is_new
     }

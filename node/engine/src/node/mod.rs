@@ -125,7 +125,7 @@ pub struct Node {
     pub tls: Tls,
     /// Written by `RehearsalActor`. Heartbeats and probes cannot wait for a message.
     pub rehearsals: Rehearsals,
-    /// Recorded on several threads; `HistoryActor` stores them.
+    /// Recorded on several threads; `IncidentFileActor` stores them.
     pub incidents: Incidents,
     /// Set by the engine, and reported to peers by other threads.
     inherited: InheritedLimit,

@@ -29,8 +29,8 @@ use self::shards::{MemberStatus, State};
 use self::site::SiteStatus;
 use self::summary::{Reply, Request, Summary};
 use self::timeline::{Event, Timeline};
+use crate::chart_samples::{ChartSamples, SAMPLES, Series};
 use crate::health::Phase;
-use crate::history::{History, SAMPLES, Series};
 
 /// Peers are polled for this long after the last request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -41,7 +41,7 @@ const MAX_AGE: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub struct Console {
     /// This node's samples.
-    pub history: History,
+    pub history: ChartSamples,
     latency: Window,
     peers: BTreeMap<NodeId, Peer>,
     /// The percentiles of all nodes together, oldest first.
@@ -53,7 +53,7 @@ pub struct Console {
 #[derive(Debug, Default)]
 struct Peer {
     summary: Option<(Instant, Summary)>,
-    history: History,
+    history: ChartSamples,
     latency: Window,
     is_older_release: bool,
 }
@@ -155,9 +155,9 @@ impl Console {
         if let Some(reading) = reply.latency {
             peer.latency.record(now, reading);
         }
-        let History { recent, day } = &mut peer.history;
-        recent.import(now, reply.samples, History::INTERVAL);
-        day.import(now, reply.day, History::DAY_INTERVAL);
+        let ChartSamples { recent, day } = &mut peer.history;
+        recent.import(now, reply.samples, ChartSamples::INTERVAL);
+        day.import(now, reply.day, ChartSamples::DAY_INTERVAL);
     }
 
     /// Records that the release of `peer` cannot report metrics.
@@ -207,7 +207,7 @@ impl Console {
             migrations: members.map_or_else(Vec::new, |members| migrations(members, &nodes)),
             events: self.timeline.events(report),
             history: self.totals(now, |it| &it.recent, MAX_AGE),
-            day: self.totals(now, |it| &it.day, History::DAY_INTERVAL + MAX_AGE),
+            day: self.totals(now, |it| &it.day, ChartSamples::DAY_INTERVAL + MAX_AGE),
             latency: latency.map(|&(at, it)| (millis(now - at), it)).collect(),
             nodes,
         }
@@ -217,7 +217,7 @@ impl Console {
     fn totals(
         &self,
         now: Instant,
-        series: fn(&History) -> &Series,
+        series: fn(&ChartSamples) -> &Series,
         max_age: Duration,
     ) -> Vec<(u64, u64, u64)> {
         let totals = series(&self.history).samples().map(|own| {

@@ -13,8 +13,8 @@ use super::shards::{MemberStatus, Shard, name, shards, witnesses};
 use super::summary::Summary;
 use super::usage::{Keys, Load, Memory, keys, load, memory};
 use super::{Console, Deployment};
+use crate::chart_samples::ChartSamples;
 use crate::health::{HealthCheck, HealthResult, Phase};
-use crate::history::History;
 
 /// Maximum number of failovers shown.
 const FAILOVERS: usize = 8;
@@ -111,7 +111,7 @@ pub fn render(
             .map(slow)
             .unwrap_or_default(),
         history: TimeSeries {
-            step_ms: u64::try_from(History::INTERVAL.as_millis()).unwrap_or(u64::MAX),
+            step_ms: u64::try_from(ChartSamples::INTERVAL.as_millis()).unwrap_or(u64::MAX),
             commands: history.samples().map(|sample| sample.commands).collect(),
             memory: history.samples().map(|sample| sample.memory).collect(),
         },

@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 
 use super::latency::Histogram;
 use super::millis;
+use crate::chart_samples::{ChartSamples, Point};
 use crate::console::diagnosis::{Challenge, Credentials};
 use crate::console::usage::{self, Database, Keys, Load, Memory};
 use crate::health::Phase;
-use crate::history::{History, Point};
 
 /// Maximum size of a message. A reply with the complete history takes about 20 KB.
 const MESSAGE_MAX: usize = 64 << 10;
@@ -218,7 +218,7 @@ impl Reply {
         request: Request,
         summary: Summary,
         thread: Option<&CommandThreadReport>,
-        history: &History,
+        history: &ChartSamples,
     ) -> Reply {
         Reply {
             summary,

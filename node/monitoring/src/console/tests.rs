@@ -93,7 +93,8 @@ fn a_peer_near_its_connection_limit_degrades_the_deployment() {
 
 #[test]
 fn totals_include_the_history_from_before_the_first_poll() {
-    let (mut console, mut remote, start) = (Console::default(), History::default(), Instant::now());
+    let (mut console, mut remote, start) =
+        (Console::default(), ChartSamples::default(), Instant::now());
     for second in 0..=12 {
         let now = start + SECOND * second;
         console.history.sample(now, u64::from(second), 1);
@@ -111,7 +112,8 @@ fn totals_include_the_history_from_before_the_first_poll() {
 
 #[test]
 fn the_day_includes_what_peers_sampled_while_no_browser_was_open() {
-    let (mut console, mut remote, start) = (Console::default(), History::default(), Instant::now());
+    let (mut console, mut remote, start) =
+        (Console::default(), ChartSamples::default(), Instant::now());
     for second in 0..=3600 {
         let now = start + SECOND * second;
         remote.sample(now, u64::from(second) * 10, 100);

@@ -31,8 +31,8 @@ use actix::{Actor, ActorContext, Addr, AsyncContext, Context, WrapFuture};
 use almandine_catalog::params::Params;
 use almandine_engine::node::Node;
 use almandine_engine::report::{Detail, NodeReport};
+use almandine_monitoring::chart_samples::ChartSamples;
 use almandine_monitoring::console::Console;
-use almandine_monitoring::history::History;
 use almandine_platform::net::register_listener;
 use almandine_platform::process;
 use almandine_resources::memory;
@@ -165,7 +165,7 @@ impl Actor for HttpActor {
         process::disable_wakeup_preemption();
         self.attach_to_bus(ctx);
         if !self.sockets.is_empty() {
-            ctx.run_interval(History::INTERVAL, Self::refresh_console);
+            ctx.run_interval(ChartSamples::INTERVAL, Self::refresh_console);
         }
         for socket in std::mem::take(&mut self.sockets).0 {
             let address = socket.local_addr().map(|address| address.to_string());
@@ -185,7 +185,7 @@ impl Actor for HttpActor {
             }
         }
         self.context.sample();
-        ctx.run_interval(History::INTERVAL, |me, _| me.context.sample());
+        ctx.run_interval(ChartSamples::INTERVAL, |me, _| me.context.sample());
     }
 }
 

@@ -17,9 +17,9 @@ use almandine_cluster::version::Feature;
 use almandine_cluster::view::Verdict;
 use almandine_engine::report::members::Members;
 use almandine_engine::report::{Detail, NodeReport};
+use almandine_monitoring::chart_samples::ChartSamples;
 use almandine_monitoring::console::diagnosis::{Challenge, Findings};
 use almandine_monitoring::console::summary::{Reply, Request, Summary};
-use almandine_monitoring::history::History;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::{sleep, timeout, timeout_at};
 use tracing::debug;
@@ -124,7 +124,7 @@ impl Poller {
                 forward(inquiries, &challenge, &mut channel).await?;
             } else {
                 sources.record_older_release(self.peer);
-                sleep(History::INTERVAL).await;
+                sleep(ChartSamples::INTERVAL).await;
             }
         }
     }
@@ -136,7 +136,7 @@ async fn forward(
     challenge: &Challenge,
     channel: &mut Channel,
 ) -> io::Result<()> {
-    let due = Instant::now() + History::INTERVAL;
+    let due = Instant::now() + ChartSamples::INTERVAL;
     while Instant::now() < due
         && let Ok(inquiry) = timeout_at(due.into(), inquiries.recv()).await
     {

@@ -11,7 +11,7 @@ use super::messages::{RebindRequest, SaveInheritedLimit, ShutdownRequest};
 use crate::actors::config::messages::{ChangeCluster, ParametersChanged, SwitchPrimary};
 use crate::actors::config::{Carriers, ConfigActor};
 use crate::actors::handshake::Handshakes;
-use crate::actors::history::{HistoryActor, Save};
+use crate::actors::incident_file::{IncidentFileActor, Save};
 use crate::actors::persistence::PersistenceActor;
 use crate::actors::persistence::messages::{Execute, SaveFlushed, WritePending};
 use crate::actors::pubsub::messages::Broadcast;
@@ -49,7 +49,7 @@ pub(super) struct Addresses {
     pub(super) rehearsal: OnceLock<Addr<RehearsalActor>>,
     /// Set only in a cluster or group.
     pub(super) site: OnceLock<Addr<SiteActor>>,
-    pub(super) history: OnceLock<Addr<HistoryActor>>,
+    pub(super) incident_file: OnceLock<Addr<IncidentFileActor>>,
 }
 
 fn train(request: DictionaryRequest) {
@@ -120,7 +120,7 @@ impl Addresses {
                 send_to(&self.replication, |to| to.do_send(MoveKeys(request)))
             }
             Effect::Rehearse => send_to(&self.rehearsal, |to| to.do_send(Rehearse)),
-            Effect::SaveHistory => send_to(&self.history, |to| to.do_send(Save)),
+            Effect::SaveIncidents => send_to(&self.incident_file, |to| to.do_send(Save)),
             Effect::SaveInheritedLimit => send_to(&self.root, |to| to.do_send(SaveInheritedLimit)),
             Effect::Shutdown(request) => {
                 send_to(&self.root, |to| to.do_send(ShutdownRequest(request)))

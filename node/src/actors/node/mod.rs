@@ -41,8 +41,8 @@ use super::endpoint::{Drain, EndpointActor};
 use super::exit_guard::{Child, ChildExited, Exit, ExitGuard};
 use super::failure_detector::DetectorAddress;
 use super::handshake::Handshakes;
-use super::history::HistoryActor;
 use super::http::{self, HttpActor};
+use super::incident_file::IncidentFileActor;
 use super::listener::{ListenerActor, Sockets};
 use super::persistence::PersistenceActor;
 use super::persistence::file_age::file_age;
@@ -172,8 +172,8 @@ impl NodeActor {
         );
         register(&self.addresses.rehearsal, &actor.start());
         if self.node.cluster.is_some() {
-            let actor = HistoryActor::load(self.node.clone(), guard(Child::History));
-            register(&self.addresses.history, &actor.start());
+            let actor = IncidentFileActor::load(self.node.clone(), guard(Child::IncidentFile));
+            register(&self.addresses.incident_file, &actor.start());
         }
     }
 

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 pub(super) const SAMPLES: usize = 300;
 
 #[derive(Debug, Default)]
-pub struct History {
-    /// One sample for each [`History::INTERVAL`].
+pub struct ChartSamples {
+    /// One sample for each [`ChartSamples::INTERVAL`].
     pub(super) recent: Series,
-    /// One sample for each [`History::DAY_INTERVAL`].
+    /// One sample for each [`ChartSamples::DAY_INTERVAL`].
     pub(super) day: Series,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct Sample {
     pub(super) memory: u64,
 }
 
-impl History {
+impl ChartSamples {
     /// The sampling interval.
     pub const INTERVAL: Duration = Duration::from_secs(1);
     pub(super) const DAY_INTERVAL: Duration = Duration::from_secs(300);
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn samples_rates_and_drops_oldest() {
-        let (mut history, start) = (History::default(), Instant::now());
+        let (mut history, start) = (ChartSamples::default(), Instant::now());
         let at = |second: u64| start + Duration::from_secs(second);
         history.sample(at(0), 1000, 5);
         assert_eq!(
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn covers_a_day_with_mean_rates() {
-        let (mut history, start) = (History::default(), Instant::now());
+        let (mut history, start) = (ChartSamples::default(), Instant::now());
         let at = |second: u64| start + Duration::from_secs(second);
         (0..=100_000).for_each(|second| history.sample(at(second), second / 100 * 700, 1));
         let day = history.day.export(at(100_000), u64::MAX);

@@ -1,6 +1,6 @@
 //! Stores a member's incidents, so that they survive a restart.
 //!
-//! `NodeActor` starts `HistoryActor` on the control thread, in a cluster or group. It owns the file and accepts `Save`.
+//! `NodeActor` starts `IncidentFileActor` on the control thread, in a cluster or group. It owns the file and accepts `Save`.
 //! If it stops, the process exits.
 
 use std::fs::File;
@@ -21,7 +21,7 @@ use super::state_files;
 /// A full history takes less than half of this.
 const FILE_MAX: u64 = 4 << 20;
 
-pub(super) struct HistoryActor {
+pub(super) struct IncidentFileActor {
     node: Arc<Node>,
     path: PathBuf,
     /// The incidents of the last write. Clients can cause incidents faster than the file is written.
@@ -34,7 +34,7 @@ pub(super) struct HistoryActor {
 #[rtype(result = "()")]
 pub(super) struct Save;
 
-impl HistoryActor {
+impl IncidentFileActor {
     /// Reads the file. A damaged history is no reason to keep the node from serving.
     pub(super) fn load(node: Arc<Node>, exit_guard: ExitGuard) -> Self {
         let path = state_files::path(&node.params(), "history");
@@ -48,7 +48,7 @@ impl HistoryActor {
         if let lines @ 1.. = node.incidents.load(&text) {
             warn!(%file, lines, "Skipping damaged lines in the history of incidents");
         }
-        HistoryActor {
+        IncidentFileActor {
             saved: node.incidents.all(),
             node,
             path,
@@ -57,11 +57,11 @@ impl HistoryActor {
     }
 }
 
-impl Actor for HistoryActor {
+impl Actor for IncidentFileActor {
     type Context = Context<Self>;
 }
 
-impl Handler<Save> for HistoryActor {
+impl Handler<Save> for IncidentFileActor {
     type Result = ();
 
     fn handle(&mut self, _: Save, ctx: &mut Context<Self>) {

@@ -8,7 +8,7 @@
 //!   docs.rs      synopses, COMMAND DOCS           renames.rs     `rename-command`
 //!   error.rs     error replies                    events.rs      keyspace event classes
 //!   module.rs    built-in equivalents of Redis modules
-//!   stream.rs    the requests of a replication stream
+//!   stream.rs    the requests and the markers of a replication stream
 //!   conflict.rs  errors that stored data causes   value_use.rs   what a command needs from the tier
 //!   conversion.rs table entries without their handler types
 //!   params/      parameters: types, config files, precedence

@@ -1,4 +1,21 @@
-//! Splits a replication stream that arrives in chunks into requests, and interprets those that a quarantine treats specially.
+//! The replication stream: the markers that Almandine adds to it, and a splitter for a stream that arrives in chunks.
+//!
+//! Redis, Valkey and earlier releases must be able to apply the stream. A marker is therefore the argument of a PING,
+//! which they ignore, or a spelling that makes no difference to them.
+//!
+//! | marker | meaning | read by | defined by |
+//! |---|---|---|---|
+//! | `dEL`, `uNLINK`, `hDEL`, `sREM`, `zREM` | A member has expired, evicted or trimmed this data. No client has deleted it. | the quarantine | [`spell_removal`] |
+//! | a replication ID that ends in `a13a4d01` | The stream under this ID uses those spellings. | `almandine quarantine` | `Id::marked` in `cluster` |
+//! | `PING ALT1` | The preceding DEL or UNLINK has removed keys that migrated to another shard. | the quarantine | [`TRIM_TAG`] |
+//! | `PING ALA1` | The script of this transaction was killed after it had written. | the quarantine | [`ABORT_TAG`] |
+//! | `PING ALR1...` | The receipt of the endpoint's batch in this transaction. | replicas, the AOF loader, the quarantine | [`RECEIPT_TAG`] |
+//! | `PING ALS1...` | The site epoch and the slots of this shard from here on. | a standby site | `site::Marker` in `cluster` |
+//!
+//! The crate `cluster` depends on no other, so it defines its two markers itself.
+//!
+//! `REPLCONF PROBED` is sent between the requests of a link, but is no part of the stream: it has no offset, and does not
+//! reach the AOF. It goes only to a replica that has sent a probe.
 
 use std::io;
 
@@ -7,6 +24,33 @@ use almandine_protocol::{Batch, Limits, Parser};
 use crate::Args;
 
 const REMOVALS: [&[u8]; 5] = [b"dEL", b"uNLINK", b"hDEL", b"sREM", b"zREM"];
+/// The argument of a PING after each deletion of migrated keys, while the cluster is paired with another site. A quarantine
+/// leaves that deletion out, because a promoted standby that has missed the migration still needs those keys.
+pub const TRIM_TAG: &[u8] = b"ALT1";
+/// The argument of a PING in the transaction of a script that was killed after it had written.
+pub const ABORT_TAG: &[u8] = b"ALA1";
+/// The start of the argument of a PING that carries a receipt.
+pub const RECEIPT_TAG: &[u8] = b"ALR1";
+
+/// Returns how a member spells a command with which it expires, evicts or migrates data. A client's request is never
+/// journalled in this way, so a quarantine can tell them from deletions that a client has requested, and other readers see no difference.
+pub fn spell_removal(command: &[u8]) -> &[u8] {
+    let mut spellings = REMOVALS.into_iter();
+    let found = spellings.find(|it| it.eq_ignore_ascii_case(command));
+    found.unwrap_or(command)
+}
+
+/// Whether the request has the spelling of [`spell_removal`].
+#[inline]
+pub fn is_removal(args: Args<'_>) -> bool {
+    matches!(args.get(0), Some(name @ [b'a'..=b'z', b'A'..=b'Z', ..]) if REMOVALS.contains(&name))
+}
+
+/// Returns the argument of a PING, which is a marker. A heartbeat has none.
+#[inline]
+pub fn ping_marker(args: Args<'_>) -> Option<&[u8]> {
+    (args.len() == 2 && args.is(0, "ping")).then(|| args.at(1))
+}
 
 #[derive(Default)]
 pub struct RequestSplitter {
@@ -64,23 +108,6 @@ impl RequestSplitter {
         std::mem::take(&mut self.unread)
     }
 }
-
-/// Returns how a member spells a command with which it expires, evicts or migrates data. A client's request is never
-/// journalled in this way, so a quarantine can tell them from deletions that a client has requested, and other readers see no difference.
-pub fn spell_removal(command: &[u8]) -> &[u8] {
-    let mut spellings = REMOVALS.into_iter();
-    let found = spellings.find(|it| it.eq_ignore_ascii_case(command));
-    found.unwrap_or(command)
-}
-
-/// Whether the request has the spelling of [`spell_removal`].
-#[inline]
-pub fn is_removal(args: Args<'_>) -> bool {
-    matches!(args.get(0), Some(name @ [b'a'..=b'z', b'A'..=b'Z', ..]) if REMOVALS.contains(&name))
-}
-
-/// The argument of a PING in the transaction of a script that was killed after it had written.
-pub const ABORT_TAG: &[u8] = b"ALA1";
 
 /// Returns the position of the ID in an XADD request.
 pub fn entry_id_position(args: Args<'_>) -> Option<usize> {

@@ -10,12 +10,12 @@
 
 use std::collections::hash_map::Entry;
 
+use almandine_catalog::stream::RECEIPT_TAG;
 use foldhash::HashMap;
 use serde::{Deserialize, Serialize};
 
 use crate::wire::{self, Outcome, SessionKey};
 
-const MAGIC: &[u8] = b"ALR1";
 /// The most bytes of replies in one receipt.
 pub const REPLIES_MAX: usize = 1 << 20;
 /// Receipts are kept in two generations, each of at most this age and size.
@@ -35,7 +35,7 @@ pub struct Section {
 impl Section {
     /// Encodes the receipt. `offset` must not be past its position in the journal.
     pub fn encode(&self, key: SessionKey, sequence: u64, offset: u64, out: &mut Vec<u8>) {
-        out.extend_from_slice(MAGIC);
+        out.extend_from_slice(RECEIPT_TAG);
         out.extend_from_slice(
             [key.origin, key.client, sequence, offset]
                 .map(u64::to_le_bytes)
@@ -115,7 +115,7 @@ impl Receipts {
     /// Stores the argument of a journalled PING, if it is a receipt.
     pub fn insert(&mut self, receipt: &[u8]) {
         let Some((header, section)) = receipt
-            .strip_prefix(MAGIC)
+            .strip_prefix(RECEIPT_TAG)
             .and_then(<[u8]>::split_first_chunk::<32>)
         else {
             return;

@@ -1,6 +1,6 @@
 //! The command thread's side of MIGRATE: watches the keys during the transfer and deletes them afterwards.
 
-use almandine_cluster::site::TRIM_TAG;
+use almandine_catalog::stream::TRIM_TAG;
 use almandine_cluster::slot::Slot;
 use almandine_protocol::Reply;
 

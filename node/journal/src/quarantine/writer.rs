@@ -7,9 +7,10 @@ use std::io::{self, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use almandine_catalog::stream::{ABORT_TAG, Next, RequestSplitter, entry_id_position, is_removal};
+use almandine_catalog::stream::{
+    ABORT_TAG, Next, RequestSplitter, TRIM_TAG, entry_id_position, is_removal, ping_marker,
+};
 use almandine_catalog::{Args, OwnedRequest};
-use almandine_cluster::site::TRIM_TAG;
 use almandine_protocol::write_request;
 use almandine_storage::formats::aof::RequestEncoder;
 use almandine_storage::formats::disk::{Disk, RealDisk, sync_parent};
@@ -194,8 +195,7 @@ impl PendingFile {
             let result = splitter.add(&chunk, |args, raw| {
                 let is_any = |words: &[&str]| words.iter().any(|word| args.is(0, word));
                 if let Some((deletion, length)) = last_written.take()
-                    && args.is(0, "ping")
-                    && args.get(1) == Some(TRIM_TAG)
+                    && ping_marker(args) == Some(TRIM_TAG)
                 {
                     self.remove_last(length)?;
                     keys.note_removal(deletion.args().from(1));
@@ -207,10 +207,10 @@ impl PendingFile {
                         1
                     };
                     keys.note_removal(args.from(1).take(count));
-                } else if args.is(0, "ping") && args.get(1) == Some(ABORT_TAG) {
+                } else if ping_marker(args) == Some(ABORT_TAG) {
                     transaction.copy(args, ABORTED, self)?;
                 } else if is_any(&["ping", "replconf", "script"]) {
-                    transaction.has_receipt |= args.is(0, "ping") && args.len() == 2;
+                    transaction.has_receipt |= ping_marker(args).is_some();
                 } else {
                     if !std::mem::replace(&mut has_database, true) && !args.is(0, "select") {
                         self.select(

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use almandine_acl::Access;
+use almandine_catalog::stream::ping_marker;
 use almandine_catalog::{Args, CommandError, Flags, Group, Traits};
 use almandine_cluster::id::ShardId;
 use almandine_cluster::planted::Bug;
@@ -78,8 +79,8 @@ impl Forwarding {
     /// Stores the receipt in a replayed request, if it has one.
     #[inline]
     pub(super) fn observe(&mut self, args: Args<'_>) {
-        if args.len() == 2 && args.is(0, "ping") {
-            self.receipts.insert(args.at(1));
+        if let Some(marker) = ping_marker(args) {
+            self.receipts.insert(marker);
         }
     }
 

@@ -4,7 +4,8 @@
 //! The deletions are journalled as UNLINK, which any replica or AOF reader understands. Clients are not notified,
 //! because the keys still exist on their owner.
 
-use almandine_cluster::site::{Marker, TRIM_TAG};
+use almandine_catalog::stream::TRIM_TAG;
+use almandine_cluster::site::Marker;
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_storage::Removed;
 

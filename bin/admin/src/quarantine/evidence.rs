@@ -157,3 +157,68 @@ impl Evidence {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use almandine_catalog::OwnedRequest;
+
+    use super::Since::{Forgotten, Restored, Untouched, Written};
+    use super::*;
+    use crate::restore::RecordedCommand;
+
+    fn evidence(lines: &str) -> Evidence {
+        let lookup: CommandLookup = |args| {
+            let has_key = args.len() > 1 && !args.is(0, "select") && !args.is(0, "swapdb");
+            let keys = Vec::from_iter(has_key.then_some(1));
+            (!args.is(0, "renamed")).then(|| RecordedCommand::with_keys(keys))
+        };
+        let mut evidence = Evidence::new(Some((Id::new(0), 0)), lookup);
+        for line in lines.split(';') {
+            let words = Vec::from_iter(line.split(' ').map(str::as_bytes));
+            evidence.note(OwnedRequest::new(words.into_iter()).args());
+        }
+        evidence
+    }
+
+    #[test]
+    fn every_request_that_may_be_a_clients_write_counts() {
+        for (lines, expected) in [
+            ("SELECT 0;SET other 1", Untouched),
+            ("SELECT 1;SET k 1", Untouched),
+            ("SELECT 1;FLUSHDB", Untouched),
+            ("SELECT 0;dEL k", Untouched),
+            ("SELECT 0;hDEL k field", Untouched),
+            ("SELECT 0;SET k 1", Written),
+            ("SELECT 0;SET k 1;dEL k", Written),
+            ("SELECT 0;DEL k", Written),
+            ("SELECT 0;FLUSHDB", Written),
+            ("SELECT 1;FLUSHALL", Written),
+            ("SELECT 1;SWAPDB 0 1", Written),
+            ("SELECT 1;MOVE k 0", Written),
+            ("SELECT 1;COPY other k DB 0", Written),
+            // The slot has left, so the key may have been written on another shard.
+            ("SELECT 0;uNLINK k", Written),
+            // The database, or the keys of the command, are unknown.
+            ("SET k 1", Written),
+            ("FLUSHDB", Written),
+            ("SELECT 0;RENAMED other", Written),
+            ("SELECT 0;RESTORE k 0 payload", Restored),
+            ("SELECT 0;RESTORE k 0 payload;INCR k", Written),
+        ] {
+            assert_eq!(evidence(lines).of(0, b"k"), expected, "{lines}");
+        }
+    }
+
+    #[test]
+    fn a_stream_that_breaks_off_proves_only_the_writes_that_were_read() {
+        for (lines, expected) in [
+            ("SELECT 0;SET other 1", Forgotten),
+            ("SELECT 0;SET k 1", Written),
+            ("SELECT 0;FLUSHALL", Written),
+        ] {
+            let mut evidence = evidence(lines);
+            evidence.give_up(Forgotten);
+            assert_eq!(evidence.of(0, b"k"), expected, "{lines}");
+        }
+    }
+}

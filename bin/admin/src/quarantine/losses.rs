@@ -41,7 +41,7 @@ pub(super) struct Loss {
     /// Whether a script of its group was killed halfway.
     pub(super) is_aborted: bool,
     /// Whether the last command was DEL or UNLINK.
-    is_deleted: bool,
+    pub(super) is_deleted: bool,
 }
 
 /// Passes the groups to `visit`, and returns the names of the commands that have no key.

@@ -5,7 +5,8 @@
 //!   losses.rs    the keys of a file, in the groups that must be restored together
 //!   state.rs     what a key held
 //!   evidence.rs  which keys clients have written since
-//!   restorer.rs  decides about each group, and writes it
+//!   verdict/     decides about each group
+//!   restorer.rs  reads the current keys, and writes the groups
 //! ```
 
 mod evidence;
@@ -13,6 +14,7 @@ mod files;
 mod losses;
 mod restorer;
 mod state;
+mod verdict;
 
 use std::fs;
 use std::io;
@@ -22,7 +24,8 @@ use anyhow::{Context, Result, bail, ensure};
 use serde::Serialize;
 
 use self::files::{Download, File, Sites};
-use self::restorer::{Options, Restorer, Row, Verdict};
+use self::restorer::Restorer;
+use self::verdict::{Options, Row, Verdict};
 use crate::client::Target;
 use crate::output::{self, count};
 use crate::restore::CommandLookup;

@@ -8,15 +8,14 @@ use std::time::Duration;
 
 use almandine_cluster::slot::Slot;
 use almandine_protocol::{Value, write_request};
-use almandine_storage::Kind;
 use anyhow::{Context, Result, bail};
-use serde::Serialize;
 use sha2::{Digest, Sha256};
 
-use super::evidence::{Evidence, Since};
+use super::evidence::Evidence;
 use super::files::{File, Sites};
 use super::losses::{Group, Loss};
 use super::state::{State, VALUE_MAX};
+use super::verdict::{Current, Options, Row, Verdict, judge};
 use crate::client::{Connection, Connector};
 use crate::deployment::{Deployment, Mode};
 use crate::output;
@@ -29,80 +28,6 @@ const WINDOW_BYTES: usize = 16 << 10;
 const ATTEMPTS: usize = 20;
 /// Thirty days.
 const ADDED_ENTRIES_SECONDS: &[u8] = b"2592000";
-
-const WRITTEN: &str = "a client has written it since";
-const UNPROVEN: &str = "a client may have written it since";
-const UNCHANGED: &str = "a client may have written its earlier value again; see --unchanged";
-const DOUBTFUL: &str = "it was restored earlier, or clients have reached the same value";
-const UNSAVED: &str = "its quarantined state is unknown";
-const ABORTED: &str = "a script that wrote it was killed halfway";
-const LINKED: &str = "it was written together with a key that has a conflict";
-
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Options {
-    pub(super) writes: bool,
-    pub(super) restores_missing: bool,
-    pub(super) restores_unchanged: bool,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Verdict {
-    Restore,
-    /// The lost entries are added to the stream as it is now.
-    Merge,
-    Equal,
-    Conflict,
-}
-
-#[derive(Debug, Serialize)]
-pub(super) struct Row {
-    db: usize,
-    key: String,
-    quarantined: String,
-    current: String,
-    pub(super) verdict: Verdict,
-    pub(super) reason: Option<&'static str>,
-    pub(super) added_entries: u64,
-}
-
-impl Row {
-    fn has_work(&self) -> bool {
-        self.verdict == Verdict::Restore || self.added_entries > 0
-    }
-
-    pub(super) fn cells(&self) -> Vec<String> {
-        let mut actions = Vec::from_iter(
-            (self.added_entries > 0).then(|| format!("add {} to the stream", self.added_entries)),
-        );
-        actions.extend(match self.verdict {
-            Verdict::Restore => Some("restore".to_owned()),
-            Verdict::Equal => Some(
-                self.reason
-                    .map_or("none".to_owned(), |it| format!("none: {it}")),
-            ),
-            Verdict::Conflict => self.reason.map(|it| format!("conflict: {it}")),
-            Verdict::Merge => None,
-        });
-        let [key, quarantined, current] =
-            [&self.key, &self.quarantined, &self.current].map(String::clone);
-        vec![
-            self.db.to_string(),
-            key,
-            quarantined,
-            current,
-            actions.join("; "),
-        ]
-    }
-}
-
-/// A key as the active site has it.
-struct Current {
-    state: State,
-    kind: String,
-    /// For each lost entry, whether an earlier run has added it.
-    were_added: Vec<bool>,
-}
 
 struct Primary {
     connection: Connection,
@@ -178,12 +103,7 @@ impl<'a> Restorer<'a> {
             let owner = self.active.primaries().find(|it| it.slots.contains(slot));
             let owner = owner.with_context(|| format!("no node serves slot {slot}"))?;
             if self.active.mode == Mode::Cluster && group.iter().any(|it| slot_of(it) != slot) {
-                let reason = "it was written together with a key of another slot";
-                rows.extend(
-                    group
-                        .iter()
-                        .map(|it| row(it, &State::Unknown, Verdict::Conflict, Some(reason))),
-                );
+                rows.extend(group.iter().map(Row::across_slots));
             } else {
                 by_owner.entry(&owner.id).or_default().push(group);
             }
@@ -195,7 +115,7 @@ impl<'a> Restorer<'a> {
                 .into_iter();
             for group in groups {
                 let current = Vec::from_iter(currents.by_ref().take(group.len()));
-                let judged = judge(group, &current, &primary.evidence, options);
+                let judged = judge(group, &current, options, Time::now().0);
                 let has_work = judged.iter().any(Row::has_work);
                 rows.extend(if has_work && options.writes {
                     primary.write(group, options)?
@@ -235,7 +155,11 @@ impl Primary {
             requests.push(&[b"TYPE", &loss.key.1]);
         }
         let sizes = requests.run(&mut self.connection)?;
-        let fits = |at: usize| sizes[3 * at + 1].integer() <= Some(VALUE_MAX as i64);
+        let fits = |at: usize| {
+            sizes[3 * at + 1]
+                .integer()
+                .is_none_or(|size| size <= VALUE_MAX as i64)
+        };
         requests = Requests::default();
         for (at, loss) in losses.iter().enumerate() {
             requests.select(loss);
@@ -269,6 +193,7 @@ impl Primary {
                     _ => State::Missing,
                 },
                 kind: sizes[3 * at + 2].text()?,
+                since: self.evidence.of(loss.key.0, &loss.key.1),
                 were_added: were_added
                     .iter()
                     .map(|it| it.integer() == Some(1))
@@ -296,7 +221,7 @@ impl Primary {
             }
             requests.run(&mut self.connection)?;
             let current = self.read(&Vec::from_iter(group))?;
-            let rows = judge(group, &current, &self.evidence, options);
+            let rows = judge(group, &current, options, Time::now().0);
             let restores = rows.iter().any(|it| it.verdict == Verdict::Restore);
             if restores && !watches_keys {
                 // Without WATCH, a client's write since the read would be overwritten.
@@ -387,113 +312,4 @@ impl AddedEntries {
         let members = self.members.iter().map(|it| &it[..]);
         [command, &self.key].into_iter().chain(members).collect()
     }
-}
-
-fn row(loss: &Loss, current: &State, verdict: Verdict, reason: Option<&'static str>) -> Row {
-    Row {
-        db: loss.key.0,
-        key: output::word(&loss.key.1),
-        quarantined: loss.after.to_string(),
-        current: current.to_string(),
-        verdict,
-        reason,
-        added_entries: 0,
-    }
-}
-
-/// Returns why the key must not be replaced, if there is a reason.
-fn obstacle(loss: &Loss, current: &State, since: Since, options: Options) -> Option<&'static str> {
-    let now_ms = Time::now().0;
-    let is_accepted = options.restores_missing && current.is_missing(now_ms);
-    match since {
-        Since::Untouched => None,
-        Since::Written | Since::Restored => Some(WRITTEN),
-        // A key that has expired since does not show whether a client had deleted it before.
-        Since::Forgotten
-            if loss.before.is_known() && !loss.before.has_expired(now_ms) && current.is_known() =>
-        {
-            match loss.before.equals(current, now_ms) {
-                true => (!options.restores_unchanged && !is_accepted).then_some(UNCHANGED),
-                false => Some(WRITTEN),
-            }
-        }
-        Since::Forgotten | Since::Unrelated => (!is_accepted).then_some(UNPROVEN),
-    }
-}
-
-fn judge_key(loss: &Loss, current: &State, since: Since, options: Options) -> Row {
-    let now_ms = Time::now().0;
-    let is_gone = matches!(loss.after, State::Removed) && current.is_missing(now_ms);
-    // Equal counters do not prove that the lost increments have been applied.
-    let is_coincidence =
-        since == Since::Written && !loss.is_overwritten && !current.is_missing(now_ms);
-    let reason = if is_gone || (loss.after.equals(current, now_ms) && !is_coincidence) {
-        let is_doubtful = matches!(since, Since::Forgotten | Since::Unrelated)
-            && !loss.is_overwritten
-            && !loss.before.equals(current, now_ms)
-            && !current.is_missing(now_ms);
-        return row(
-            loss,
-            current,
-            Verdict::Equal,
-            is_doubtful.then_some(DOUBTFUL),
-        );
-    } else if let Some(reason) = obstacle(loss, current, since, options) {
-        reason
-    } else if matches!(loss.after, State::Removed) {
-        "the lost primary may have expired, evicted or migrated it"
-    } else if !loss.after.is_known() {
-        UNSAVED
-    } else if !current.is_known() {
-        "its current value is too large to be compared"
-    } else if current
-        .content(now_ms)
-        .is_some_and(|it| it.kind == Kind::TimeSeries)
-    {
-        "replacing a time series would drop its rules"
-    } else {
-        return row(loss, current, Verdict::Restore, None);
-    };
-    row(loss, current, Verdict::Conflict, Some(reason))
-}
-
-fn judge(group: &Group, current: &[Current], evidence: &Evidence, options: Options) -> Vec<Row> {
-    if group.iter().any(|loss| loss.is_aborted) {
-        let conflict =
-            |(loss, it): (_, &Current)| row(loss, &it.state, Verdict::Conflict, Some(ABORTED));
-        return group.iter().zip(current).map(conflict).collect();
-    }
-    let (mut rows, mut blockers) = (Vec::new(), 0);
-    for (loss, current) in group.iter().zip(current) {
-        let since = evidence.of(loss.key.0, &loss.key.1);
-        let mut row = judge_key(loss, &current.state, since, options);
-        let obstacle = obstacle(loss, &current.state, since, options);
-        let takes_entries =
-            current.kind == "stream" || (current.kind == "none" && obstacle.is_none());
-        let mut blocks = row.verdict == Verdict::Conflict || obstacle == Some(WRITTEN);
-        if row.verdict == Verdict::Conflict
-            && takes_entries
-            && !loss.entries.is_empty()
-            && !loss.after.is_missing(Time::now().0)
-        {
-            row.added_entries = current.were_added.iter().filter(|it| !**it).count() as u64;
-            if !loss.has_other_writes {
-                let verdict = if row.added_entries > 0 {
-                    Verdict::Merge
-                } else {
-                    Verdict::Equal
-                };
-                (row.verdict, row.reason, blocks) = (verdict, None, false);
-            }
-        }
-        blockers += usize::from(blocks);
-        rows.push((row, blocks));
-    }
-    let rows = rows.into_iter().map(|(mut row, blocks)| {
-        if blockers > usize::from(blocks) && row.has_work() {
-            (row.verdict, row.reason, row.added_entries) = (Verdict::Conflict, Some(LINKED), 0);
-        }
-        row
-    });
-    rows.collect()
 }

@@ -145,7 +145,7 @@ fn query(connector: &Connector, node: &mut Node, mode: Mode) {
     node.info = read().map_err(|error| format!("{error:#}"));
 }
 
-fn new_node(id: &str, address: Address, role: Role) -> Node {
+pub(super) fn new_node(id: &str, address: Address, role: Role) -> Node {
     Node {
         id: id.to_owned(),
         address,

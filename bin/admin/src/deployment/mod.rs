@@ -10,6 +10,8 @@ mod retry;
 mod settings;
 mod site;
 mod state;
+#[cfg(test)]
+mod testing;
 mod usage;
 
 use std::fmt;

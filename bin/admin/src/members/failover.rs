@@ -1,5 +1,5 @@
 //! `almandine failover`: the one command that promotes a node. It switches over without loss while the primary runs, and
-//! otherwise continues without it, by way of `recovery.rs`.
+//! otherwise continues without it, by way of `recovery`.
 
 use std::cmp::Reverse;
 
@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::deployment::{Deployment, Mode, Node, Role, State};
 use crate::members::operation::{CommonFlags, Operation};
-use crate::members::recovery::{Purpose, Recovery, is_stuck};
+use crate::members::recovery::{Choices, Purpose, Recovery, is_stuck};
 use crate::output;
 
 /// How long a standalone primary pauses writes before it gives up.
@@ -38,10 +38,12 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     let stuck = stuck_slots(&operation.deployment, flags)?;
     if !stuck.is_empty() {
         let recovery = Recovery {
-            promote: flags.to.as_slice(),
-            shards: Some(stuck),
             purpose: Purpose::Failover,
-            abandons_lost_shards: false,
+            choices: Choices {
+                promote: flags.to.as_slice(),
+                shards: Some(stuck),
+                abandons_lost_shards: false,
+            },
             is_confirmed: flags.yes,
             common: &flags.common,
         };

@@ -4,7 +4,7 @@ use anyhow::{Result, bail};
 
 use crate::deployment::Site;
 use crate::members::operation::{CommonFlags, Operation};
-use crate::members::recovery::{Purpose, Recovery};
+use crate::members::recovery::{Choices, Purpose, Recovery};
 use crate::output;
 
 #[derive(Debug, clap::Args)]
@@ -26,9 +26,11 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     let mut operation = Operation::start(&flags.common)?;
     let recovery = Recovery {
         purpose: Purpose::Recover,
-        promote: &flags.promote,
-        shards: None,
-        abandons_lost_shards: flags.abandon_lost_shards,
+        choices: Choices {
+            promote: &flags.promote,
+            shards: None,
+            abandons_lost_shards: flags.abandon_lost_shards,
+        },
         is_confirmed: flags.yes,
         common: &flags.common,
     };

@@ -1,15 +1,20 @@
 //! Continues without missing nodes, at the price of the writes that only they had. `almandine failover` does this for a
 //! primary that is down, and `almandine recover` for nodes that are gone for good.
 
+mod plan;
+#[cfg(test)]
+mod tests;
+
 use std::cmp::Reverse;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use almandine_cluster::health::{Facts, Recency, VOTERS_MIN, WriteRefusal};
-use almandine_cluster::slot::SlotSet;
+use almandine_cluster::health::{Recency, VOTERS_MIN, WriteRefusal};
 use almandine_protocol::Value;
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 
+pub(super) use self::plan::Choices;
+use self::plan::{Action, Repair, has_authority, objection, plan};
 use crate::client::{ErrorReply, field};
 use crate::deployment::{Deployment, Mode, Node, POLL_INTERVAL, Role, State};
 use crate::members::operation::{CommonFlags, Operation};
@@ -20,23 +25,6 @@ const SETTLE_TIME: Duration = Duration::from_secs(3);
 /// The survivor of a pair refuses FORCE until it has noticed the loss, and a running switchover has timed out.
 const FORCE_TIME: Duration = Duration::from_secs(8);
 const TAKEOVER: &[&str] = &["CLUSTER", "FAILOVER", "TAKEOVER"];
-
-/// What happens to a shard that is not serving.
-#[derive(PartialEq)]
-struct Repair {
-    primary: Node,
-    action: Action,
-}
-
-#[derive(PartialEq)]
-enum Action {
-    /// This node becomes or stays the primary.
-    Promote(Node),
-    /// This spare takes the slots, without their keys.
-    Abandon(Node),
-    /// No node of the shard is left.
-    None,
-}
 
 /// Which command has asked for the recovery.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -50,22 +38,16 @@ pub(super) enum Purpose {
 /// A request to continue without the nodes that are missing.
 pub(super) struct Recovery<'a> {
     pub(super) purpose: Purpose,
-    /// The nodes that the operator has chosen.
-    pub(super) promote: &'a [String],
-    /// The slots of the shards to repair while there is a quorum, or `None` for all.
-    pub(super) shards: Option<SlotSet>,
-    pub(super) abandons_lost_shards: bool,
+    pub(super) choices: Choices<'a>,
     pub(super) is_confirmed: bool,
     pub(super) common: &'a CommonFlags,
 }
 
 impl Recovery<'_> {
-    fn concerns(&self, primary: &Node) -> bool {
-        (self.shards.as_ref()).is_none_or(|slots| !slots.is_disjoint(&primary.slots))
-    }
-
     fn is_needless(&self, deployment: &Deployment) -> bool {
-        let mut primaries = deployment.primaries().filter(|it| self.concerns(it));
+        let mut primaries = deployment
+            .primaries()
+            .filter(|it| self.choices.concerns(it));
         !primaries.any(|it| is_stuck(deployment, it))
             && (self.purpose == Purpose::Failover || !deployment.lacks_quorum())
     }
@@ -82,7 +64,7 @@ impl Recovery<'_> {
     }
 
     pub(super) fn run(&self, operation: &mut Operation) -> Result<()> {
-        let repairs = plan(&operation.deployment, self)?;
+        let repairs = plan(&operation.deployment, &self.choices)?;
         let forced = self.survivor_of_pair(&operation.deployment, &repairs);
         print(&operation.deployment, &repairs, forced.is_some());
         let remedies = describe_missing_replicas(&operation.deployment, &repairs);
@@ -111,7 +93,7 @@ impl Recovery<'_> {
             restore_quorum(operation, &repairs)?;
         }
         for repair in &repairs {
-            repair.run(operation, self.promote)?;
+            repair.run(operation, self.choices.promote)?;
         }
         let lost = repairs.iter().filter(|it| it.action == Action::None);
         let lost: usize = lost.map(|it| it.primary.slots.len()).sum();
@@ -150,7 +132,7 @@ impl Recovery<'_> {
         operation.refresh()?;
         ensure!(
             missing_nodes(&operation.deployment) == missing
-                && plan(&operation.deployment, self)? == repairs,
+                && plan(&operation.deployment, &self.choices)? == repairs,
             "nothing was changed, because the state of the nodes has changed; run the command again"
         );
         Ok(())
@@ -219,18 +201,6 @@ pub(super) fn is_stuck(deployment: &Deployment, primary: &Node) -> bool {
         || primary.health.write_refusal == Some(WriteRefusal::Unconfirmed)
 }
 
-/// Whether the node is accepted as a primary. It may still refuse writes for reasons that a takeover cannot fix.
-fn has_authority(deployment: &Deployment, node: &Node) -> bool {
-    node.role == Role::Primary
-        && match deployment.state(node) {
-            State::Up | State::NoReplicas | State::Impaired => true,
-            State::Syncing | State::Differs => {
-                deployment.standby().is_some() && node.site_link().is_some()
-            }
-            _ => false,
-        }
-}
-
 fn missing_nodes(deployment: &Deployment) -> Vec<Node> {
     deployment
         .nodes
@@ -238,84 +208,6 @@ fn missing_nodes(deployment: &Deployment) -> Vec<Node> {
         .filter(|node| node.info.is_err())
         .cloned()
         .collect()
-}
-
-fn plan(deployment: &Deployment, recovery: &Recovery<'_>) -> Result<Vec<Repair>> {
-    // With a quorum, the nodes of other shards take no part.
-    let takes_part = |node: &&Node| {
-        let primary = deployment.primary_of(node).unwrap_or(node);
-        deployment.lacks_quorum() || recovery.concerns(primary)
-    };
-    for node in deployment.nodes.iter().filter(takes_part) {
-        match (&node.info, deployment.state(node)) {
-            (Ok(_), _) if node.is_suspected => bail!(
-                "{node} is running but cut off from its peers; repair the network, or stop it first"
-            ),
-            (_, State::Loading) => bail!("{node} is still loading its data; wait for it"),
-            // Without a quorum, nodes do not learn about the failure of every non-voter.
-            (Err(reason), State::Unreachable) if node.is_voter() || !deployment.lacks_quorum() => {
-                bail!("{node} seems to be running, but cannot be queried: {reason}")
-            }
-            _ => {}
-        }
-    }
-    let (chosen, facts) = (deployment.find_all(recovery.promote)?, deployment.facts());
-    let mut spares = deployment.nodes.iter().filter(|node| {
-        recovery.abandons_lost_shards && node.role == Role::Spare && node.keys() == Some(0)
-    });
-    let affected = deployment.primaries().filter(|primary| {
-        deployment.lacks_quorum()
-            || (recovery.concerns(primary) && !has_authority(deployment, primary))
-    });
-    let repairs: Vec<Repair> = affected
-        .map(|primary| {
-            let survivors = deployment
-                .replicas_of(primary)
-                .chain([primary])
-                .filter(|node| node.info.is_ok());
-            let best = survivors.max_by_key(|node| {
-                (
-                    chosen.contains(node),
-                    has_authority(deployment, node),
-                    node.offset(),
-                    *node == primary,
-                    objection(deployment, &facts, node).is_none(),
-                    node.keys(),
-                )
-            });
-            let action = match best {
-                Some(node) => Action::Promote(node.clone()),
-                None => spares.next().cloned().map_or(Action::None, Action::Abandon),
-            };
-            Repair {
-                primary: primary.clone(),
-                action,
-            }
-        })
-        .collect();
-    match chosen
-        .iter()
-        .find(|node| !repairs.iter().any(|repair| repair.promoted() == Some(node)))
-    {
-        Some(node) => {
-            bail!("{node} cannot be promoted: name one running node of each shard that is down")
-        }
-        None => Ok(repairs),
-    }
-}
-
-/// Returns why a planned step would not promote this replica. In an outage, having the most data comes first.
-fn objection(deployment: &Deployment, facts: &Facts, node: &Node) -> Option<String> {
-    if node.role != Role::Replica {
-        return None;
-    }
-    if deployment.state(node) == State::Differs {
-        return Some(format!("{node} is known to differ from its primary"));
-    }
-    if !node.is_promotable() {
-        return Some(format!("{node} is not meant to be promoted"));
-    }
-    deployment.unfitness(facts, node)
 }
 
 /// With `is_forced`, the survivor of a pair has every committed change.
@@ -486,13 +378,6 @@ fn restore_quorum(operation: &mut Operation, repairs: &[Repair]) -> Result<()> {
 }
 
 impl Repair {
-    fn promoted(&self) -> Option<&Node> {
-        match &self.action {
-            Action::Promote(node) => Some(node),
-            Action::Abandon(_) | Action::None => None,
-        }
-    }
-
     fn run(&self, operation: &mut Operation, chosen: &[String]) -> Result<()> {
         let (Action::Promote(node) | Action::Abandon(node)) = &self.action else {
             return Ok(());

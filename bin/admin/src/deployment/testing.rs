@@ -4,7 +4,7 @@ use almandine_cluster::health::FailoverSettings;
 use almandine_cluster::slot::Slot;
 
 use super::discovery::new_node;
-use super::{Node, Role, State};
+use super::{Node, Role, State, Usage, Usages};
 use crate::client::{Address, Fields};
 
 impl Node {
@@ -29,5 +29,11 @@ impl Node {
     pub(crate) fn owning(mut self, range: &str) -> Node {
         self.slots = Slot::parse_range(range).unwrap().collect();
         self
+    }
+}
+
+impl Usages {
+    pub(crate) fn of_one(db: usize, usage: Usage) -> Usages {
+        Usages([(db, usage)].into())
     }
 }

@@ -37,7 +37,7 @@ impl Usage {
 
 /// The databases in use, added up over the reachable primaries.
 #[derive(Debug, Default)]
-pub(crate) struct Usages(BTreeMap<usize, Usage>);
+pub(crate) struct Usages(pub(super) BTreeMap<usize, Usage>);
 
 impl Usages {
     pub(crate) fn read(connector: &Connector, deployment: &Deployment) -> Result<Usages> {

@@ -20,6 +20,15 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
+    #[cfg(test)]
+    pub(crate) fn new(databases: usize, argument_max: usize) -> Limits {
+        Limits {
+            databases,
+            argument_max,
+            only_database: None,
+        }
+    }
+
     pub(super) fn read(connector: &Connector, deployment: &Deployment) -> Result<Limits> {
         let mut limits = Limits {
             databases: usize::MAX,

@@ -21,6 +21,20 @@ pub(super) fn keys_in(target: &Deployment, db: Option<u32>) -> u64 {
     db.map_or_else(|| target.keys(), |db| target.keys_in(db as usize))
 }
 
+/// Fails if the target, or its database `db`, has keys, and no flag says what to do with them.
+pub(super) fn check_existing_keys(
+    flags: &Flags,
+    target: &Deployment,
+    db: Option<u32>,
+) -> Result<()> {
+    let keys = keys_in(target, db);
+    ensure!(
+        keys == 0 || !flags.needs_empty_target(),
+        not_empty(flags, db, &output::count(keys, "key"))
+    );
+    Ok(())
+}
+
 /// Returns the refusal of a target, or of its database `db`, that has `contents`. The least destructive advice is first.
 pub(super) fn not_empty(flags: &Flags, db: Option<u32>, contents: &str) -> String {
     let advice = match (db, flags.until) {
@@ -48,19 +62,20 @@ pub(super) fn not_empty(flags: &Flags, db: Option<u32>, contents: &str) -> Strin
 
 /// Fails if the keys clearly do not fit a primary. Returns a warning for each that they may fill, at the expense of
 /// other databases. `homes` has the whole databases after the restore, and `db` is the only one that it writes.
+/// `read_usages` can take seconds, and is called only if other databases compete for the memory.
 pub(super) fn check_capacity(
     flags: &Flags,
-    connector: &Connector,
     target: &Deployment,
     inventory: &Inventory,
     homes: &Homes,
     db: Option<u32>,
+    read_usages: impl FnOnce() -> Result<Usages>,
 ) -> Result<Vec<String>> {
     let restored = inventory.databases.keys();
     let replaceable: u64 = restored.map(|&db| target.keys_in(db)).sum();
     let has_bystanders = target.keys() > replaceable && (db.is_some() || !flags.flush);
     let has_limit = target.primaries().any(|it| it.capacity().is_some());
-    let usages = (has_bystanders && has_limit).then(|| Usages::read(connector, target));
+    let usages = (has_bystanders && has_limit).then(read_usages);
     let usages = usages.transpose()?.unwrap_or_default();
     let mut warnings = Vec::new();
     for primary in target.primaries() {
@@ -137,42 +152,35 @@ fn advise_sharding(target: &Deployment, homes: &Homes, primary: &Node) -> String
     format!(", or pass --sharded {numbers} to distribute the keys over all shards")
 }
 
+/// What a restore has written, as far as that decides which evictions matter.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Written {
+    /// The only database, if there is one.
+    pub(super) db: Option<u32>,
+    pub(super) has_ttls: bool,
+    /// Whether it has replayed a recording.
+    pub(super) is_replay: bool,
+}
+
 /// Fails if the target has dropped keys that it acknowledged. `evictions` are those before the restore.
 pub(super) fn check_result(
     connector: &Connector,
     (before, evictions): (&Deployment, Evictions),
     contents: &Contents,
 ) -> Result<()> {
-    let (inventory, db) = (&contents.inventory, contents.source.target_db());
-    let has_ttls = contents.history.is_some() || inventory.permanent < inventory.live;
-    // A cache beside the restored keys evicts all the time.
-    let may_evict_them = |node: &&Node| {
-        let policy = node.get("maxmemory_policy").unwrap_or_default();
-        has_ttls || !policy.starts_with("volatile-")
+    let inventory = &contents.inventory;
+    let is_replay = contents.history.is_some();
+    let written = Written {
+        db: contents.source.target_db(),
+        has_ttls: is_replay || inventory.permanent < inventory.live,
+        is_replay,
     };
     let mut found = 0;
     for _ in 0..COUNT_ATTEMPTS {
         let after = before.refresh(connector)?;
-        found = keys_in(&after, db);
-        let now = Evictions::read(connector, &after, contents)?;
-        // The replay into one database locks it against eviction. What it evicts afterwards is up to its policy.
-        let was_locked = contents.history.is_some() && db.is_some();
-        let has_lost_keys = now.from_others > evictions.from_others && !was_locked;
-        found += now
-            .from_full_caches
-            .saturating_sub(evictions.from_full_caches);
-        // Only the primaries were asked about single databases.
-        let is_suspect = |node: &&Node| has_lost_keys || (node.primary.is_some() && db.is_none());
-        for node in after.nodes.iter().filter(is_suspect).filter(may_evict_them) {
-            let earlier = before
-                .by_id(&node.id)
-                .and_then(|node| node.number("evicted_keys"));
-            ensure!(
-                node.number("evicted_keys") <= earlier.or(Some(0)),
-                "{} has evicted keys; raise its maxmemory, or the limit of the database",
-                node.address
-            );
-        }
+        let evicted = Evictions::read(connector, &after, contents)?.since(evictions);
+        check_evictions(before, &after, evicted, written)?;
+        found = keys_in(&after, written.db) + evicted.from_full_caches;
         if found >= inventory.permanent {
             return Ok(());
         }
@@ -182,4 +190,34 @@ pub(super) fn check_result(
         "the target has {found} keys instead of at least {}; a node failed, or a client deleted keys",
         inventory.permanent
     )
+}
+
+/// Fails if a node may have evicted restored keys. `evicted` has the evictions between the two surveys.
+pub(super) fn check_evictions(
+    before: &Deployment,
+    after: &Deployment,
+    evicted: Evictions,
+    written: Written,
+) -> Result<()> {
+    // The replay into one database locks it against eviction. What it evicts afterwards is up to its policy.
+    let was_locked = written.is_replay && written.db.is_some();
+    let has_lost_keys = evicted.from_others > 0 && !was_locked;
+    // Only the primaries were asked about single databases.
+    let is_suspect =
+        |node: &&Node| has_lost_keys || (node.primary.is_some() && written.db.is_none());
+    // A cache beside the restored keys evicts all the time.
+    let may_evict_them = |node: &&Node| {
+        let policy = node.get("maxmemory_policy").unwrap_or_default();
+        written.has_ttls || !policy.starts_with("volatile-")
+    };
+    let evicted_keys = |node: &Node| node.number("evicted_keys").unwrap_or(0);
+    for node in after.nodes.iter().filter(is_suspect).filter(may_evict_them) {
+        let earlier = before.by_id(&node.id).map_or(0, evicted_keys);
+        ensure!(
+            evicted_keys(node) <= earlier,
+            "{} has evicted keys; raise its maxmemory, or the limit of the database",
+            node.address
+        );
+    }
+    Ok(())
 }

@@ -186,7 +186,7 @@ impl Inventory {
         }
     }
 
-    fn add_key(&mut self, entry: &Entry<'_>, slot: Slot, now_ms: i64) {
+    pub(super) fn add_key(&mut self, entry: &Entry<'_>, slot: Slot, now_ms: i64) {
         if entry.expire_at.is_some_and(|at| at <= now_ms) {
             self.expired += 1;
             return;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use almandine_catalog::params::Policy;
+use almandine_catalog::params::{Params, Policy};
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::Homes;
 use anyhow::{Result, ensure};
@@ -19,18 +19,22 @@ const FITTING_PERCENT: u64 = 98;
 /// Up to this part, a database with an eviction policy is a cache that was backed up at its limit.
 const FULL_CACHE_PERCENT: u64 = 125;
 
+/// Reads the limits and policies of the databases. A user that may not read them gets the defaults, which have no limit.
+pub(super) fn read_database_settings(connector: &Connector, target: &Deployment) -> Result<Params> {
+    let Some(node) = target.informant() else {
+        return Ok(Params::default());
+    };
+    Ok(optional(read_settings(connector, node))?.unwrap_or_default())
+}
+
 /// Fails if a database would refuse or evict restored keys because of its limit. Returns the caches that are about as large
 /// as their limits, and so may evict a few.
 pub(super) fn check_database_limits(
-    connector: &Connector,
+    params: &Params,
     target: &Deployment,
     inventory: &Inventory,
     homes: &Homes,
 ) -> Result<BTreeSet<usize>> {
-    let params = target
-        .informant()
-        .map(|node| optional(read_settings(connector, node)));
-    let params = params.transpose()?.flatten().unwrap_or_default();
     let mut full_caches = BTreeSet::new();
     for (&db, &limit) in params.database_maxmemory.iter().filter(|it| *it.1 > 0) {
         let Some(database) = inventory.databases.get(&db) else {
@@ -71,6 +75,15 @@ pub(super) struct Evictions {
 }
 
 impl Evictions {
+    pub(super) fn since(self, earlier: Evictions) -> Evictions {
+        Evictions {
+            from_full_caches: self
+                .from_full_caches
+                .saturating_sub(earlier.from_full_caches),
+            from_others: self.from_others.saturating_sub(earlier.from_others),
+        }
+    }
+
     pub(super) fn read(
         connector: &Connector,
         target: &Deployment,

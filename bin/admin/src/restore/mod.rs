@@ -10,6 +10,8 @@ mod limits;
 mod requests;
 mod source;
 mod stream;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -21,17 +23,17 @@ use almandine_protocol::Value;
 use almandine_storage::formats::rdb::Item;
 use anyhow::{Context, Result, bail, ensure};
 
-use self::checks::{check_capacity, check_result, keys_in, not_empty};
+use self::checks::{check_capacity, check_existing_keys, check_result, keys_in, not_empty};
 use self::code::Existing;
 pub use self::command::{CommandLookup, RecordedCommand};
 use self::history::History;
 use self::inventory::Inventory;
-use self::limits::{Evictions, check_database_limits};
+use self::limits::{Evictions, check_database_limits, read_database_settings};
 use self::source::{OneDatabase, Source};
 use crate::backup::recording::{Playback, Until};
 use crate::backup::{Origin, Series, Settings};
 use crate::client::{Connector, Fields, Target};
-use crate::deployment::{Deployment, Mode, POLL_INTERVAL};
+use crate::deployment::{Deployment, Mode, POLL_INTERVAL, Usages};
 use crate::interrupt;
 use crate::loader::{KindFlags, Loader, Plan, Replayer, SourceKinds};
 use crate::output;
@@ -270,8 +272,10 @@ fn prepare(
         );
     }
     let target = loader.deployment();
-    let full_caches = check_database_limits(connector, target, &inventory, &homes)?;
-    let warnings = check_capacity(flags, connector, target, &inventory, &homes, db)?;
+    let params = read_database_settings(connector, target)?;
+    let full_caches = check_database_limits(&params, target, &inventory, &homes)?;
+    let read_usages = || Usages::read(connector, target);
+    let warnings = check_capacity(flags, target, &inventory, &homes, db, read_usages)?;
     let may_evict =
         |db| format!("database {db} will be at its limit, and may evict some restored keys");
     inventory.warnings.extend(warnings);
@@ -298,11 +302,7 @@ fn connect(flags: &Flags, connector: &Connector, db: Option<u32>) -> Result<Load
         );
         loader.use_database(db);
     }
-    let keys = keys_in(loader.deployment(), db);
-    ensure!(
-        keys == 0 || !flags.needs_empty_target(),
-        not_empty(flags, db, &output::count(keys, "key"))
-    );
+    check_existing_keys(flags, loader.deployment(), db)?;
     Ok(loader)
 }
 

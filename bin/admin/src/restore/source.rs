@@ -174,7 +174,7 @@ impl Source {
     }
 
     /// Returns the item as the target gets it, or `None` if it does not belong to the chosen database.
-    fn narrow<'a>(&self, item: Item<'a>) -> Result<Option<Item<'a>>> {
+    pub(super) fn narrow<'a>(&self, item: Item<'a>) -> Result<Option<Item<'a>>> {
         Ok(match (item, self.database) {
             (Item::Aux { name, value }, one) if name == ONLY_DATABASE.as_bytes() => {
                 let only = output::word(value);

@@ -7,7 +7,7 @@ use almandine_engine::report::NodeReport;
 use serde::Serialize;
 
 use super::NodeStatus;
-use crate::console::shards::State;
+use crate::console::shards::MemberState;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Assessment {
@@ -120,7 +120,7 @@ fn node_facts(report: &NodeReport, node: &NodeStatus, nodes: &[NodeStatus]) -> N
                 health if is_of_other_epoch(report, node, &health) => NodeHealth::default(),
                 health => health,
             },
-            None if member.state == State::Syncing => NodeHealth {
+            None if member.state == MemberState::Syncing => NodeHealth {
                 state: health::State::Syncing,
                 ..NodeHealth::default()
             },

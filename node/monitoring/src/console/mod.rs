@@ -25,7 +25,7 @@ use serde::Serialize;
 
 use self::assessment::{Assessment, facts};
 use self::latency::{Histogram, Percentiles, Window};
-use self::shards::{MemberStatus, State};
+use self::shards::{MemberState, MemberStatus};
 use self::site::SiteStatus;
 use self::summary::{Reply, Request, Summary};
 use self::timeline::{Event, Timeline};
@@ -273,7 +273,7 @@ impl Console {
         if let Some((summary, ..)) = metrics.filter(|_| !member.is_primary) {
             member.lag = member.lag.or(summary.lag);
             if summary.resync.is_some() {
-                member.state = State::Syncing;
+                member.state = MemberState::Syncing;
             }
         }
         let reported = peer.and_then(|peer| Some(&peer.summary.as_ref()?.1.zone));

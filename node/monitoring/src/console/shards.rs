@@ -28,7 +28,7 @@ pub(super) struct MemberStatus {
     pub(super) id: Option<NodeId>,
     pub(super) is_self: bool,
     pub(super) is_primary: bool,
-    pub(super) state: State,
+    pub(super) state: MemberState,
     /// Replication lag in bytes; `None` if unknown or for the primary.
     pub(super) lag: Option<u64>,
     /// Whether the member is in the in-sync set: the replicas that have every acknowledged write.
@@ -37,7 +37,7 @@ pub(super) struct MemberStatus {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum State {
+pub(super) enum MemberState {
     Up,
     /// In a full resync.
     #[serde(rename = "copying")]
@@ -48,9 +48,9 @@ pub(super) enum State {
     Down,
 }
 
-impl State {
+impl MemberState {
     pub(super) fn is_reachable(self) -> bool {
-        matches!(self, State::Up | State::Syncing)
+        matches!(self, MemberState::Up | MemberState::Syncing)
     }
 }
 
@@ -125,9 +125,9 @@ fn member_status(member: &Member, members: &Members) -> MemberStatus {
         is_self: member.id == members.myself,
         is_primary: false,
         state: match member.verdict {
-            Verdict::Reachable => State::Up,
-            Verdict::Suspected => State::Suspected,
-            Verdict::Failed => State::Down,
+            Verdict::Reachable => MemberState::Up,
+            Verdict::Suspected => MemberState::Suspected,
+            Verdict::Failed => MemberState::Down,
         },
         lag: None,
         is_awaited: member.is_in_sync,
@@ -144,9 +144,9 @@ fn standalone_shard(node: &NodeReport) -> Shard {
         is_self: true,
         is_primary: upstream.is_none(),
         state: match link {
-            LinkState::Connected => State::Up,
-            LinkState::Sync => State::Syncing,
-            _ => State::Suspected,
+            LinkState::Connected => MemberState::Up,
+            LinkState::Sync => MemberState::Syncing,
+            _ => MemberState::Suspected,
         },
         lag: None,
         is_awaited: false,
@@ -174,7 +174,11 @@ fn primary(upstream: &Upstream) -> MemberStatus {
         id: None,
         is_self: false,
         is_primary: true,
-        state: if is_up { State::Up } else { State::Suspected },
+        state: if is_up {
+            MemberState::Up
+        } else {
+            MemberState::Suspected
+        },
         lag: None,
         is_awaited: false,
     }
@@ -190,7 +194,11 @@ fn replica_status(replica: &ReplicaInfo, offset: u64) -> MemberStatus {
         id: None,
         is_self: false,
         is_primary: false,
-        state: if is_online { State::Up } else { State::Syncing },
+        state: if is_online {
+            MemberState::Up
+        } else {
+            MemberState::Syncing
+        },
         lag: is_online.then(|| offset.saturating_sub(replica.offset)),
         is_awaited: false,
     }

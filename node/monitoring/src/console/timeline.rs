@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::NodeStatus;
 use super::assessment::{Assessment, Health, slots};
-use crate::console::shards::{State, name};
+use crate::console::shards::{MemberState, name};
 
 /// Maximum number of events that are kept and shown.
 pub(super) const EVENTS_MAX: usize = 100;
@@ -47,7 +47,7 @@ pub(super) struct Timeline {
 #[derive(Debug)]
 struct Observed {
     address: String,
-    state: State,
+    state: MemberState,
 }
 
 impl Timeline {
@@ -102,15 +102,15 @@ impl Timeline {
     }
 }
 
-fn transition(old: Option<State>, new: State) -> Option<(Severity, &'static str)> {
+fn transition(old: Option<MemberState>, new: MemberState) -> Option<(Severity, &'static str)> {
     let Some(old) = old else {
         return Some((Severity::Info, "joined"));
     };
     Some(match (old, new) {
-        (State::Syncing, State::Up) => (Severity::Good, "ended its full resync"),
-        (_, State::Syncing) if old != new => (Severity::Warn, "started a full resync"),
+        (MemberState::Syncing, MemberState::Up) => (Severity::Good, "ended its full resync"),
+        (_, MemberState::Syncing) if old != new => (Severity::Warn, "started a full resync"),
         _ if old.is_reachable() == new.is_reachable() => return None,
-        (_, State::Up) => (Severity::Good, "is connected again"),
+        (_, MemberState::Up) => (Severity::Good, "is connected again"),
         _ => (Severity::Bad, "lost its connection"),
     })
 }

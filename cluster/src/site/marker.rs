@@ -7,9 +7,6 @@ use crate::id::NodeId;
 use crate::topology::{Claim, Role, Topology};
 
 const MAGIC: &[u8] = b"ALS1";
-/// The argument of a PING after each deletion of migrated keys. A quarantine leaves that out: a promoted standby that
-/// has missed the migration still needs those keys.
-pub const TRIM_TAG: &[u8] = b"ALT1";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marker {

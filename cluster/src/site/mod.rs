@@ -17,7 +17,7 @@ mod switch;
 mod tests;
 
 pub use self::coordinator::{Coordinator, Local, SiteStatus};
-pub use self::marker::{Marker, TRIM_TAG};
+pub use self::marker::Marker;
 pub use self::report::{Mismatch, Position, Report, Summary};
 pub use self::settings::parse_users;
 use crate::id::ShardId;

@@ -16,6 +16,7 @@ mod situation;
 mod stage;
 
 use almandine_catalog::Args;
+use almandine_catalog::stream::ping_marker;
 use almandine_cluster::id::{NodeId, ShardId};
 use almandine_cluster::planted::Bug;
 use almandine_cluster::site::foreign::Imports;
@@ -189,8 +190,8 @@ impl Mirror {
         }
         let mut count = 0;
         for (args, end) in requests {
-            let is_ping = !self.peer.is_foreign() && args.len() == 2 && args.is(0, "ping");
-            let marker = is_ping.then(|| Marker::decode(args.at(1))).flatten();
+            let ping = ping_marker(args).filter(|_| !self.peer.is_foreign());
+            let marker = ping.and_then(Marker::decode);
             // P3: in the stream of a foreign cluster, any deletion may be that of a migrated key.
             let deletes = self.peer == PeerKind::Cluster && is_deletion(args);
             let needs_hold = end > self.passed && (deletes || marker.is_some());

@@ -1,4 +1,4 @@
-//! The choices that `docs/guides/recover.md` and the runbooks on a lost quorum and a missing primary describe.
+//! The choices that `docs/guides/runbooks/quorum-lost.md` and the runbooks on a lost quorum and a missing primary describe.
 
 use almandine_cluster::health::NodeHealth;
 

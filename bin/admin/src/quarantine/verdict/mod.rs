@@ -135,6 +135,7 @@ pub(super) fn judge(
     }
     let proposals = Vec::from_iter(keys.map(|(loss, it)| propose(loss, it, options, now_ms)));
     let blockers = proposals.iter().filter(|it| it.blocks_group).count();
+    let workers = proposals.iter().filter(|it| it.row.has_work()).count();
     let mut rows = Vec::new();
     for Proposal {
         mut row,
@@ -145,6 +146,9 @@ pub(super) fn judge(
         if other_blockers > 0 && row.has_work() {
             row.verdict = Verdict::Conflict;
             row.reason = Some(LINKED);
+            row.added_entries = 0;
+        } else if blocks_group && workers > 1 {
+            // This stream holds back the other keys, so its entries alone would be a part of a transaction.
             row.added_entries = 0;
         }
         rows.push(row);

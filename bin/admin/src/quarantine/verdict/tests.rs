@@ -271,7 +271,10 @@ fn keys_of_one_transaction_are_restored_together_or_not_at_all() {
     let untouched = || key("old", "new", "old", Untouched);
     let written = || key("old", "new", "other", Written);
     let busy_stream = || stream("other stream", Written, &[false]);
+    let mut acknowledged_stream = busy_stream();
+    acknowledged_stream.0.has_other_writes = true;
     for (keys, expected) in [
+        ([untouched(), acknowledged_stream], [Conflict, Conflict]),
         ([untouched(), untouched()], [Restore, Restore]),
         (
             [untouched(), key("new", "new", "new", Untouched)],

@@ -1,4 +1,4 @@
-//! The parameter entry type, and the macro that generates `Params` and `TABLE` from one list.
+//! The parameter entry type, and the macros that generate `Params` and `TABLE` from the entries in `table/`.
 
 use std::fmt;
 
@@ -169,17 +169,56 @@ pub(super) const fn dashed<const N: usize>(field: &str) -> [u8; N] {
     name
 }
 
-/// Generates [`Params`] and `TABLE` from sections of lines of the form
-/// `field | "alias" ~ "flag": Type = "default", kind, change, support, successor, "doc";`.
+/// Holds the sections of one file of the table.
+///
+/// A struct cannot be declared in pieces, so this only defines a macro, which hands the sections to `join_topics!`.
+macro_rules! topic {
+    ($($sections:tt)*) => {
+        macro_rules! append_sections {
+            ($remaining:tt, $earlier:tt) => {
+                join_topics! { $remaining, $earlier, $($sections)* }
+            };
+        }
+        pub(super) use append_sections;
+    };
+}
+pub(super) use topic;
+
+/// Collects the sections of the listed modules in order, and passes all of them to `parameters!`.
+macro_rules! join_topics {
+    ($topics:tt) => {
+        join_topics! { $topics, {}, }
+    };
+    ([$next:ident, $($remaining:tt)*], { $($earlier:tt)* }, $($sections:tt)*) => {
+        $next::append_sections! { [$($remaining)*], { $($earlier)* $($sections)* } }
+    };
+    ([], { $($earlier:tt)* }, $($sections:tt)*) => {
+        parameters! { $($earlier)* $($sections)* }
+    };
+}
+pub(super) use join_topics;
+
+/// Generates [`Params`] and `TABLE` from sections of entries, whose form `table/mod.rs` describes.
 macro_rules! parameters {
     ($($section:literal {
-        $($field:ident $(| $alias:literal)* $(~ $flag:literal)*: $type:ty = $default:literal, $kind:expr, $change:ident, $support:expr, $successor:expr, $doc:literal;)*
+        $(
+            $(#[doc = $doc:literal])+
+            $field:ident: $type:ty {
+                $(aliases: [$($alias:literal),+],)?
+                $(flags: [$($flag:literal),+],)?
+                default: $default:literal,
+                kind: $kind:expr,
+                change: $change:ident,
+                support: $support:expr,
+                successor: $successor:expr,
+            }
+        )*
     })*) => {
         /// The typed values of all parameters.
         #[derive(Debug, Clone, PartialEq)]
         pub struct Params {
             $($(
-                #[doc = $doc]
+                $(#[doc = $doc])+
                 pub $field: $type,
             )*)*
             /// The parameters whose default in this process is not the table's. CONFIG REWRITE always writes them.
@@ -206,14 +245,15 @@ macro_rules! parameters {
                         Err(_) => panic!("a field's name is ASCII"),
                     }
                 },
-                aliases: &[$($alias),*],
-                flags: &[$($flag),*],
+                aliases: &[$($($alias),+)?],
+                flags: &[$($($flag),+)?],
                 section: $section,
                 default: $default,
                 change: $crate::params::Change::$change,
                 support: $support,
                 successor: $successor,
-                doc: $doc,
+                // Each line of a doc comment starts with a space.
+                doc: concat!($($doc),+).trim_ascii_start(),
                 is_secret: {
                     const fn of<K: $crate::params::kind::Kind<Value = $type>>(kind: &K) -> bool {
                         $crate::params::entry::is_secret(kind)

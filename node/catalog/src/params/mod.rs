@@ -1,7 +1,7 @@
 //! Configuration parameters. Flags, config file parsing, CONFIG and the manual are all generated from one table.
 //!
 //! ```text
-//!   table.rs         one line per parameter               entry.rs          entry type and the table macro
+//!   table/           one entry per parameter, by topic    entry.rs          entry type and the table macros
 //!   kind.rs          parsing and printing of scalars      compound.rs       multi-word values
 //!   enums.rs         enumerated values                    group_name.rs     replication group names
 //!   node_timeout.rs  adaptive or fixed node timeout       sentinel_port.rs  Sentinel port validation
@@ -10,13 +10,10 @@
 //!   layers/          default < file < environment < flag  rewrite.rs        CONFIG REWRITE
 //!   version.rs       the reported Redis version           sharing.rs        cluster-wide parameters
 //!   modules.rs       `loadmodule` lines                   switch.rs         keywords that mean `yes`
-//!   successor.rs     what a primary's successor must match
-//!   security.rs      token login and the audit log
-//!   endpoint.rs      the endpoint's parameters
-//!   per_database.rs  policies and limits of single databases
-//!   probability.rs   probabilities
-//!   secret_files.rs  secrets that are read from files
-//!   time_series.rs   the time series parameters
+//!   security.rs      token login and the audit log        successor.rs      what a primary's successor must match
+//!   endpoint.rs      endpoint port validation             secret_files.rs   files that override secrets
+//!   per_database.rs  values for single databases          probability.rs    error rates of filters
+//!   time_series.rs   defaults of time series
 //! ```
 //!
 //! Every source uses the same parser for a parameter, so CONFIG SET accepts whatever CONFIG GET prints.

@@ -1,0 +1,600 @@
+//! Parameters of clusters and replication groups.
+
+use crate::params::entry::topic;
+
+topic! {
+    "Cluster" {
+        /// Name of the replication group to join: one primary and its replicas with automatic failover, which clients
+        /// use like a standalone server. Given without a value, the name is `mymaster`. Empty means no group.
+        replication_group: String {
+            default: "",
+            kind: GroupName,
+            change: Startup,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Run in cluster mode, with keys partitioned across nodes by hash slot.
+        cluster_enabled: bool {
+            flags: ["cluster"],
+            default: "no",
+            kind: YesNo,
+            change: Startup,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Path of the human-readable copy of the cluster state, absolute or relative to `dir`. The authoritative state
+        /// is in a `.db` directory next to it. If that directory is missing, an existing Redis or Valkey file with this
+        /// name is imported. If the server is called `redis-server` or `valkey-server`, removing the file resets the
+        /// node.
+        cluster_config_file: String {
+            default: "nodes.conf",
+            kind: Text::FILE_PATH,
+            change: Startup,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Port of the cluster bus, used between nodes. 0 uses the client port + 10000.
+        cluster_port: u16 {
+            aliases: ["bus-port"],
+            default: "0",
+            kind: Int::new(0, 65535),
+            change: Startup,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Shared secret that authenticates nodes on the cluster bus. If unset, protected mode rejects nodes on other
+        /// hosts. If explicitly set to empty, any host that can reach the bus can join.
+        cluster_secret: Bytes {
+            default: "",
+            kind: AnyBytes,
+            change: Live,
+            support: Works,
+            successor: Rehearsed,
+        }
+
+        /// Additional secret accepted from other nodes while `cluster-secret` is rotated. `*` accepts nodes without a
+        /// secret; empty accepts only `cluster-secret`.
+        cluster_secret_accepted: Bytes {
+            default: "",
+            kind: AnyBytes,
+            change: Live,
+            support: Works,
+            successor: Rehearsed,
+        }
+
+        /// File that overrides `cluster-secret`. Changes apply without a restart.
+        cluster_secret_file: String {
+            default: "",
+            kind: Text::ANY,
+            change: Startup,
+            support: Works,
+            successor: Rehearsed,
+        }
+
+        /// File that overrides `cluster-secret-accepted`. It may be missing, or list the old and the new value. Changes
+        /// apply without a restart.
+        cluster_secret_accepted_file: String {
+            default: "",
+            kind: Text::ANY,
+            change: Startup,
+            support: Works,
+            successor: Rehearsed,
+        }
+
+        /// Addresses (`host:port` or `host:port@bus-port`) that a new node contacts to join, and that members use to
+        /// find unreachable peers. Names are resolved on every attempt. A new replication group has no primary until
+        /// all of the seeds have joined.
+        cluster_seeds: Vec<String> {
+            default: "",
+            kind: Seeds,
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Number of primaries in an automatically bootstrapped cluster. Slots are assigned once they and their
+        /// replicas have joined through `cluster-seeds`. 0 leaves setup to CLUSTER commands. Has no effect on slots
+        /// once any has been assigned.
+        cluster_primaries: u16 {
+            default: "0",
+            kind: Int::new(0, 1000),
+            change: Startup,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Number of replicas per primary in a cluster bootstrapped with `cluster-primaries`.
+        cluster_replicas: u16 {
+            default: "1",
+            kind: Int::new(0, 100),
+            change: Startup,
+            support: Works,
+            successor: Free,
+        }
+
+        /// At startup, move the existing cluster state to a backup location and start with a new node ID.
+        clean_cluster_config: bool {
+            default: "no",
+            kind: YesNo,
+            change: Startup,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Run as a witness: a Raft voter that stores no keys and is hidden from clients.
+        witness: bool {
+            default: "no",
+            kind: YesNo,
+            change: Startup,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Number of databases in cluster mode. The highest value that a primary has had applies to the whole cluster.
+        /// Above 1, it rules out a rollback to a release before 0.8.9.
+        cluster_databases: usize {
+            default: "1",
+            kind: Int::new(1, I32).clamped(1, 4096),
+            change: Startup,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Milliseconds without heartbeats after which a node is suspected of failure. `auto` adapts between 400 and
+        /// 2000, and CONFIG GET reports it as 2000.
+        cluster_node_timeout: NodeTimeout {
+            default: "auto",
+            kind: MillisOrAuto,
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Milliseconds after which a primary that is running but cannot serve requests is failed over. Never shorter
+        /// than `cluster-node-timeout`. 0 disables stall detection.
+        cluster_stall_timeout: u64 {
+            default: "7000",
+            kind: Int::new(0, I32),
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Milliseconds after which an unreachable member is removed, provided that its shard has enough nodes without
+        /// it. 0 disables the timeout.
+        cluster_dead_member_timeout: u64 {
+            default: "300000",
+            kind: Int::new(0, I64),
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Disconnect normal clients from a replica when it is promoted, so that they refresh cached roles. In cluster
+        /// mode, only StackExchange.Redis clients are disconnected.
+        failover_disconnect_clients: bool {
+            default: "yes",
+            kind: YesNo,
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Interval in milliseconds between cluster bus pings.
+        cluster_ping_interval: u64 {
+            default: "1000",
+            kind: Int::new(0, I64),
+            change: Live,
+            support: CLUSTER,
+            successor: Free,
+        }
+
+        /// Size limit in bytes for `quarantine/`, which preserves data that a resync would discard. Applies separately
+        /// to command files and snapshots. The oldest files are removed first, but the newest of each kind is kept. 0
+        /// disables quarantine snapshots.
+        quarantine_max_bytes: u64 {
+            default: "1073741824",
+            kind: Int::memory_from(0),
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Behavior of a primary that restarts while the only other Raft voter is unreachable: `primary-survives`
+        /// resumes serving its data; `consistent` waits for the other node.
+        two_node_policy: &'static str {
+            default: "primary-survives",
+            kind: Choice(&["primary-survives", "consistent"]),
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// When a primary acknowledges a write: `async` after applying it locally, `durable` once every in-sync replica
+        /// also has it. Set it on every node. Switching from `durable` to `async` requires CONFIG SET on the primary.
+        ack_mode: &'static str {
+            default: "async",
+            kind: Choice(&["async", "durable"]),
+            change: Live,
+            support: Works,
+            successor: Ranked(&["async", "durable"]),
+        }
+
+        /// With `ack-mode durable`, the minimum number of in-sync nodes, including the primary, required to accept
+        /// writes.
+        min_insync: u32 {
+            default: "1",
+            kind: Int::new(1, I32),
+            change: Live,
+            support: Works,
+            successor: Rehearsed,
+        }
+
+        /// With `ack-mode durable`, the milliseconds that a replica may lag before it is removed from the in-sync set.
+        /// Between regions, four round trips are added.
+        isr_timeout: u64 {
+            default: "1000",
+            kind: Int::new(50, I64),
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// With `ack-mode durable`, the milliseconds to wait for replicas to confirm a write before replying with an
+        /// UNCERTAIN error.
+        ack_timeout: u64 {
+            default: "5000",
+            kind: Int::new(1, I64),
+            change: Live,
+            support: Works,
+            successor: AtLeast,
+        }
+
+        /// Reject requests for all keys while any hash slot is not served.
+        cluster_require_full_coverage: bool {
+            default: "no",
+            kind: YesNo,
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Minimum number of healthy replicas that a shard must retain when one migrates to a primary without replicas.
+        cluster_migration_barrier: u32 {
+            default: "1",
+            kind: Int::new(0, I32),
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Let replicas migrate to primaries that have lost theirs (the Raft leader's setting applies), and make a
+        /// shard that loses its last slot replicate from that slot's new owner.
+        cluster_allow_replica_migration: bool {
+            default: "yes",
+            kind: YesNo,
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Multiple of `cluster-node-timeout` by which a replica may be behind its primary and still be promoted
+        /// automatically in async mode. 0 disables the check. The primary and the Raft leader both apply their value,
+        /// so set it on every node, including witnesses.
+        cluster_replica_validity_factor: u32 {
+            aliases: ["cluster-slave-validity-factor"],
+            default: "10",
+            kind: Int::new(0, I32),
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Milliseconds for which a shard waits for a member that may have more data than those present, before it
+        /// serves without that data. The time does not run while that member loads its files. 0 waits forever. Set it
+        /// on every node, including witnesses.
+        cluster_return_timeout: u64 {
+            default: "60000",
+            kind: Int::new(0, I64),
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Region of this node. Raft voters and the copies of each shard are distributed across regions first, and
+        /// timeouts follow the round trips between them. Empty means unspecified. It rules out a rollback to a release
+        /// without regions.
+        region: String {
+            default: "",
+            kind: Text::REGION,
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Region in which the primaries belong. Changing it moves them there by switchover, and CONFIG SET changes it
+        /// on all nodes. Empty leaves each primary where it is.
+        cluster_home_region: String {
+            default: "",
+            kind: Text::REGION,
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Milliseconds for which a shard must be down before a replica in another region than its primary's is
+        /// promoted. 0 promotes it at once. Set it on every node, including witnesses.
+        cluster_region_failover_delay: u64 {
+            default: "10000",
+            kind: Int::new(0, I32),
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Milliseconds for which a replica in `cluster-home-region` must be healthy and in sync before the primary's
+        /// role returns to it. Each further failure of that region doubles the wait. 0 turns the return off.
+        cluster_region_return_delay: u64 {
+            default: "60000",
+            kind: Int::new(0, I32),
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Never promote this replica automatically.
+        cluster_replica_no_failover: bool {
+            aliases: ["cluster-slave-no-failover"],
+            default: "no",
+            kind: YesNo,
+            change: Live,
+            support: Works,
+            successor: Rehearsed,
+        }
+
+        /// Serve reads while the cluster is down.
+        cluster_allow_reads_when_down: bool {
+            default: "no",
+            kind: YesNo,
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Serve sharded pub/sub while the cluster is down.
+        cluster_allow_pubsubshard_when_down: bool {
+            default: "yes",
+            kind: YesNo,
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Maximum size in bytes of a cluster bus link's send buffer. 0 means no limit.
+        cluster_link_sendbuf_limit: u64 {
+            default: "0",
+            kind: Int::memory(),
+            change: Live,
+            support: CLUSTER,
+            successor: Free,
+        }
+
+        /// IP address or host name advertised to clients and other nodes. Empty detects the address automatically.
+        cluster_announce_ip: String {
+            default: "",
+            kind: Text::ANY,
+            change: Live,
+            support: Works,
+            successor: Rehearsed,
+        }
+
+        /// Client port advertised to clients and other nodes. 0 uses `port`.
+        cluster_announce_port: u16 {
+            default: "0",
+            kind: Int::new(0, 65535),
+            change: Live,
+            support: Works,
+            successor: Rehearsed,
+        }
+
+        /// Cluster bus port advertised to other nodes. 0 uses the port that the bus listens on.
+        cluster_announce_bus_port: u16 {
+            default: "0",
+            kind: Int::new(0, 65535),
+            change: Live,
+            support: Works,
+            successor: Rehearsed,
+        }
+
+        /// TLS port advertised to clients and other nodes. 0 uses `tls-port`.
+        cluster_announce_tls_port: u16 {
+            default: "0",
+            kind: Int::new(0, 65535),
+            change: Live,
+            support: Works,
+            successor: Rehearsed,
+        }
+
+        /// Host name advertised to clients; see `cluster-preferred-endpoint-type`. If empty, a host name in
+        /// `cluster-announce-ip` is used.
+        cluster_announce_hostname: String {
+            default: "",
+            kind: Text::HOSTNAME,
+            change: Live,
+            support: Works,
+            successor: Rehearsed,
+        }
+
+        /// Human-readable node name for logs.
+        cluster_announce_human_nodename: String {
+            default: "",
+            kind: Text::NODE_NAME,
+            change: Live,
+            support: CLUSTER,
+            successor: Free,
+        }
+
+        /// IPv4 address advertised to clients only.
+        cluster_announce_client_ipv4: String {
+            default: "",
+            kind: Text::IPV4,
+            change: Live,
+            support: Works,
+            successor: Rehearsed,
+        }
+
+        /// IPv6 address advertised to clients only.
+        cluster_announce_client_ipv6: String {
+            default: "",
+            kind: Text::IPV6,
+            change: Live,
+            support: Works,
+            successor: Rehearsed,
+        }
+
+        /// Port advertised to clients only. 0 means no override.
+        cluster_announce_client_port: u16 {
+            default: "0",
+            kind: Int::new(0, 65535),
+            change: Live,
+            support: Works,
+            successor: Rehearsed,
+        }
+
+        /// TLS port advertised to clients only. 0 means no override.
+        cluster_announce_client_tls_port: u16 {
+            default: "0",
+            kind: Int::new(0, 65535),
+            change: Live,
+            support: Works,
+            successor: Rehearsed,
+        }
+
+        /// Report a defect if this node cannot reach itself at an address that clients are given.
+        cluster_check_client_address: bool {
+            default: "yes",
+            kind: YesNo,
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Kind of node address used in redirects and CLUSTER SLOTS. `unknown-endpoint` makes clients reuse the host
+        /// that they connected to.
+        cluster_preferred_endpoint_type: &'static str {
+            default: "ip",
+            kind: Choice(&["ip", "hostname", "unknown-endpoint"]),
+            change: Live,
+            support: Works,
+            successor: Rehearsed,
+        }
+
+        /// Percentage of commands checked for compatibility with cluster mode. 0 disables the check.
+        cluster_compatibility_sample_ratio: u32 {
+            default: "0",
+            kind: Int::new(0, 100),
+            change: Live,
+            support: CLUSTER,
+            successor: Free,
+        }
+
+        /// Report the execution time and the request and reply bytes of each slot in CLUSTER SLOT-STATS, excluding
+        /// replication traffic. Every command is then timed individually, which lowers throughput. Any list of metrics
+        /// means `yes`.
+        cluster_slot_stats_enabled: bool {
+            default: "no",
+            kind: YesNoOr(&["cpu", "net", "mem"]),
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Seconds for which a node removed with CLUSTER FORGET cannot rejoin.
+        cluster_blacklist_ttl: u64 {
+            default: "60",
+            kind: Int::unsigned(0, I64),
+            change: Live,
+            support: CLUSTER,
+            successor: Free,
+        }
+
+        /// Whether the cluster config file must be saved synchronously or on a best-effort basis.
+        cluster_config_save_behavior: &'static str {
+            default: "sync",
+            kind: Choice(&["sync", "best-effort"]),
+            change: Live,
+            support: CLUSTER,
+            successor: Free,
+        }
+
+        /// Milliseconds for which this replica tries to catch up for CLUSTER FAILOVER, while its primary pauses writes.
+        /// Values above 5000 count as 5000.
+        cluster_manual_failover_timeout: u64 {
+            default: "5000",
+            kind: Int::new(1, I32),
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Maximum number of finished atomic slot migrations to remember.
+        cluster_slot_migration_log_max_len: u64 {
+            default: "1000",
+            kind: Int::new(0, I64),
+            change: Live,
+            support: Inert("the last 128 slot migrations are remembered"),
+            successor: Free,
+        }
+
+        /// Maximum replication lag in bytes at which an atomic slot migration may transfer ownership. -1 means no
+        /// limit.
+        slot_migration_max_failover_repl_bytes: i64 {
+            default: "0",
+            kind: Int::new(-1, I64),
+            change: Live,
+            support: CATCH_UP,
+            successor: Free,
+        }
+
+        /// Maximum replication lag in bytes at which an atomic slot migration pauses writes for the handover.
+        cluster_slot_migration_handoff_max_lag_bytes: u64 {
+            default: "1048576",
+            kind: Int::memory(),
+            change: Live,
+            support: CATCH_UP,
+            successor: Free,
+        }
+
+        /// Maximum milliseconds for which an atomic slot migration may pause writes.
+        cluster_slot_migration_write_pause_timeout: u64 {
+            default: "10000",
+            kind: Int::new(0, I64),
+            change: Live,
+            support: Inert("paused writes resume when the outcome of the slot migration is committed, never on a timer"),
+            successor: Free,
+        }
+
+        /// Rank of this replica among equally up-to-date ones in a failover; lower is preferred. It is added to
+        /// `replica-priority`, unless that is 0.
+        cluster_replica_priority: u32 {
+            default: "0",
+            kind: Int::new(0, I32),
+            change: Live,
+            support: Works,
+            successor: Free,
+        }
+
+        /// Refuse to run the cluster bus without TLS.
+        cluster_bus_port_protected_mode: bool {
+            default: "no",
+            kind: YesNo,
+            change: Startup,
+            support: Inert("bus access is controlled by protected-mode and cluster-secret"),
+            successor: Free,
+        }
+    }
+}

@@ -16,9 +16,6 @@ use super::escaped;
 
 /// Longer messages are truncated. RFC 5424 recommends that receivers accept this many bytes.
 pub(super) const MESSAGE_MAX: usize = 2048;
-/// Facility codes.
-const USER: u8 = 1;
-const LOCAL0: u8 = 16;
 
 pub(super) struct Syslog {
     /// Not connected, so that messages reach a daemon that starts or restarts later.
@@ -45,10 +42,7 @@ impl Syslog {
         };
         let syslog = Syslog {
             socket,
-            facility: match params.syslog_facility.as_bytes() {
-                [.., digit @ b'0'..=b'7'] => LOCAL0 + (digit - b'0'),
-                _ => USER,
-            },
+            facility: params.syslog_facility as u8,
             tag: format!("{}[{}]", params.syslog_ident, std::process::id()),
             message_max,
             dropped: AtomicU64::new(0),

@@ -1,7 +1,7 @@
 //! ACL rule syntax, shared by users, roles and selectors.
 
 use almandine_catalog::CommandIndex;
-use almandine_catalog::params::{Params, conf};
+use almandine_catalog::params::{DefaultChannels, Params, conf};
 
 use super::databases::Databases;
 use super::keys::Permissions;
@@ -61,7 +61,7 @@ impl Defaults {
     pub fn from_params(params: &Params, commands: &'static CommandIndex) -> Self {
         Defaults {
             commands,
-            all_channels: params.acl_pubsub_default == "allchannels",
+            all_channels: params.acl_pubsub_default == DefaultChannels::All,
             implicit_access: params.acl_implicit_access,
         }
     }

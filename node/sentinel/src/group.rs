@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use almandine_catalog::params::Params;
+use almandine_catalog::params::{Params, PreferredEndpoint};
 use almandine_catalog::{Args, CommandError};
 use almandine_engine::commands::{CommandResult, NodeCall};
 use almandine_engine::node::Node;
@@ -167,8 +167,8 @@ pub(super) fn config(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> Comm
     }
     let params = context.params;
     let uses_hostnames = match params.cluster_preferred_endpoint_type {
-        "hostname" => "yes",
-        _ => "no",
+        PreferredEndpoint::Hostname => "yes",
+        PreferredEndpoint::Ip | PreferredEndpoint::Unknown => "no",
     };
     let level = params.get("loglevel").unwrap_or_default();
     let all: [(&str, &[u8]); 7] = [

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use almandine_catalog::params::Params;
+use almandine_catalog::params::{ClientAuth, Params};
 use arc_swap::ArcSwapOption;
 use rustls::client::verify_server_name;
 use rustls::crypto::CryptoProvider;
@@ -172,8 +172,8 @@ impl Credentials {
             base.client_config(verifier, client_cert).map(Arc::new)
         });
         let verifier = match (params.tls_auth_clients, &trust) {
-            ("no", _) | (_, None) => WebPkiClientVerifier::no_client_auth(),
-            (auth_mode, Some(trust)) => base.verifier(trust, auth_mode == "optional")?,
+            (ClientAuth::No, _) | (_, None) => WebPkiClientVerifier::no_client_auth(),
+            (auth_mode, Some(trust)) => base.verifier(trust, auth_mode == ClientAuth::Optional)?,
         };
         Ok(Some(Credentials {
             clients: Arc::new(base.server_config(verifier)?),
@@ -418,7 +418,7 @@ fn allow_missing_ca(params: &Params) -> Result<(), TlsConfigError> {
         ("tls-replication", params.tls_replication),
         (
             "tls-auth-clients",
-            params.tls_port != 0 && params.tls_auth_clients != "no",
+            params.tls_port != 0 && params.tls_auth_clients != ClientAuth::No,
         ),
     ];
     match needs_ca.into_iter().find(|(_, needs_ca)| *needs_ca) {

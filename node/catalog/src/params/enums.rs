@@ -1,6 +1,7 @@
 //! Enumerated parameter values.
 
 use almandine_storage::Tracking;
+use almandine_storage::formats::rdb::{Family, Versions};
 use almandine_storage::keyspace::compression::Compression;
 
 use crate::params::kind::Keywords;
@@ -245,5 +246,155 @@ impl Keywords for DisklessLoad {
         ("swapdb", DisklessLoad::SwapDb),
         ("flush-before-load", DisklessLoad::FlushBeforeLoad),
         ("flushdb", DisklessLoad::FlushDb),
+    ];
+}
+
+/// `syslog-facility`. The discriminants are the codes of RFC 5424.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum SyslogFacility {
+    User = 1,
+    #[default]
+    Local0 = 16,
+    Local1 = 17,
+    Local2 = 18,
+    Local3 = 19,
+    Local4 = 20,
+    Local5 = 21,
+    Local6 = 22,
+    Local7 = 23,
+}
+
+impl Keywords for SyslogFacility {
+    const KEYWORDS: &'static [(&'static str, Self)] = &[
+        ("user", SyslogFacility::User),
+        ("local0", SyslogFacility::Local0),
+        ("local1", SyslogFacility::Local1),
+        ("local2", SyslogFacility::Local2),
+        ("local3", SyslogFacility::Local3),
+        ("local4", SyslogFacility::Local4),
+        ("local5", SyslogFacility::Local5),
+        ("local6", SyslogFacility::Local6),
+        ("local7", SyslogFacility::Local7),
+    ];
+}
+
+/// The channels that a new ACL user may access (`acl-pubsub-default`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum DefaultChannels {
+    All,
+    #[default]
+    None,
+}
+
+impl Keywords for DefaultChannels {
+    const KEYWORDS: &'static [(&'static str, Self)] = &[
+        ("allchannels", DefaultChannels::All),
+        ("resetchannels", DefaultChannels::None),
+    ];
+}
+
+impl Keywords for Family {
+    const KEYWORDS: &'static [(&'static str, Self)] =
+        &[("redis", Family::Redis), ("valkey", Family::Valkey)];
+}
+
+impl Keywords for Versions {
+    const KEYWORDS: &'static [(&'static str, Self)] =
+        &[("strict", Versions::Known), ("relaxed", Versions::Any)];
+}
+
+/// What a restarted primary does while the only other voter is unreachable (`two-node-policy`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum TwoNodePolicy {
+    /// Resume serving its data.
+    #[default]
+    PrimarySurvives,
+    /// Wait for the other voter.
+    Consistent,
+}
+
+impl Keywords for TwoNodePolicy {
+    const KEYWORDS: &'static [(&'static str, Self)] = &[
+        ("primary-survives", TwoNodePolicy::PrimarySurvives),
+        ("consistent", TwoNodePolicy::Consistent),
+    ];
+}
+
+/// The configured `ack-mode`. The mode that is in effect for a shard is stored in the cluster's topology.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum AckMode {
+    /// Acknowledge a write once the primary has applied it.
+    #[default]
+    Async,
+    /// Acknowledge a write once every in-sync replica has it too.
+    Durable,
+}
+
+impl AckMode {
+    /// Returns whether acknowledgements wait for the in-sync replicas.
+    pub fn is_durable(self) -> bool {
+        self == AckMode::Durable
+    }
+}
+
+impl Keywords for AckMode {
+    const KEYWORDS: &'static [(&'static str, Self)] =
+        &[("async", AckMode::Async), ("durable", AckMode::Durable)];
+}
+
+/// The kind of address in redirects and CLUSTER SLOTS (`cluster-preferred-endpoint-type`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum PreferredEndpoint {
+    #[default]
+    Ip,
+    Hostname,
+    /// No address, so that clients reuse the host that they connected to.
+    Unknown,
+}
+
+impl Keywords for PreferredEndpoint {
+    const KEYWORDS: &'static [(&'static str, Self)] = &[
+        ("ip", PreferredEndpoint::Ip),
+        ("hostname", PreferredEndpoint::Hostname),
+        ("unknown-endpoint", PreferredEndpoint::Unknown),
+    ];
+}
+
+/// Whether TLS clients need a certificate (`tls-auth-clients`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ClientAuth {
+    /// No certificate is requested.
+    No,
+    /// A valid certificate is required.
+    #[default]
+    Required,
+    /// A certificate is verified if the client presents one.
+    Optional,
+}
+
+impl Keywords for ClientAuth {
+    const KEYWORDS: &'static [(&'static str, Self)] = &[
+        ("no", ClientAuth::No),
+        ("yes", ClientAuth::Required),
+        ("optional", ClientAuth::Optional),
+    ];
+}
+
+/// The field of a client certificate that names the ACL user (`tls-auth-clients-user`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum CertificateUser {
+    CommonName,
+    /// A subject alternative name.
+    Uri,
+    /// A certificate does not authenticate a user.
+    #[default]
+    Off,
+}
+
+impl Keywords for CertificateUser {
+    const KEYWORDS: &'static [(&'static str, Self)] = &[
+        ("CN", CertificateUser::CommonName),
+        ("URI", CertificateUser::Uri),
+        ("off", CertificateUser::Off),
     ];
 }

@@ -358,7 +358,7 @@ impl<T: Keywords> Kind for OneOf<T> {
     }
 }
 
-/// One of a fixed set of keywords, stored as a string.
+/// One of a fixed set of keywords, stored as a string. Only for parameters without effect; others use [`OneOf`].
 pub struct Choice(pub &'static [&'static str]);
 
 impl Kind for Choice {

@@ -56,16 +56,15 @@ use std::thread::available_parallelism;
 use almandine_platform::fs::canonicalize;
 use almandine_platform::{SYSTEM, System};
 use almandine_protocol::Limits;
-use almandine_storage::formats::rdb::{
-    ChecksumMode, Compression, Family, LoadChecks, Verify, Versions,
-};
+use almandine_storage::formats::rdb::{ChecksumMode, Compression, Family, LoadChecks, Verify};
 use almandine_storage::{Access, Databases, Thresholds};
 
 pub use self::time_series::{AutomaticRule, CompactionPolicy};
 pub use crate::params::compound::{OutputLimit, OutputLimits, SavePoint, ShutdownOptions};
 pub use crate::params::entry::{Change, Param, Support};
 pub use crate::params::enums::{
-    DisklessLoad, Fsync, IoUring, LogFormat, LogLevel, Permission, Policy, Supervised,
+    AckMode, CertificateUser, ClientAuth, DefaultChannels, DisklessLoad, Fsync, IoUring, LogFormat,
+    LogLevel, Permission, Policy, PreferredEndpoint, Supervised, SyslogFacility, TwoNodePolicy,
 };
 pub use crate::params::kind::{Bytes, MemoryOrPercent};
 pub use crate::params::password::{PasswordHash, sha256_hex};
@@ -179,14 +178,12 @@ impl Params {
         self.check_endpoint()?;
         self.check_security()?;
         self.check_sentinel_port()?;
-        match self.runs_raft() {
-            true => self.check_peer_settings()?,
-            false if self.ack_mode == "durable" => {
-                return Err(ParamError::new(
-                    "ack-mode durable needs replication-group or cluster-enabled, because the in-sync set is stored in the Raft log",
-                ));
-            }
-            false => {}
+        if self.runs_raft() {
+            self.check_peer_settings()?;
+        } else if self.ack_mode.is_durable() {
+            return Err(ParamError::new(
+                "ack-mode durable needs replication-group or cluster-enabled, because the in-sync set is stored in the Raft log",
+            ));
         }
         self.resolve_dir()?;
         secret_files::SecretFiles::read(self)?.apply(self);
@@ -404,10 +401,7 @@ impl Params {
 
     /// Returns the RDB variant selected by `rdb-family`.
     pub fn rdb_target_family(&self) -> Family {
-        match self.rdb_family {
-            "valkey" => Family::Valkey,
-            _ => Family::Redis,
-        }
+        self.rdb_family
     }
 
     /// Returns the RDB load checks selected by `rdbchecksum` and `rdb-version-check`.
@@ -417,10 +411,7 @@ impl Params {
                 true => Verify::Yes,
                 false => Verify::No,
             },
-            versions: match self.rdb_version_check {
-                "relaxed" => Versions::Any,
-                _ => Versions::Known,
-            },
+            versions: self.rdb_version_check,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Derives from the parameters how a node presents itself to its peers and clients.
 
-use almandine_catalog::params::Params;
+use almandine_catalog::params::{Params, PreferredEndpoint};
 use almandine_cluster::topology::{Address, ClientAddress};
 use almandine_cluster::view::EndpointType;
 
@@ -53,12 +53,14 @@ pub fn client_address(params: &Params) -> ClientAddress {
 /// Returns the kind of address that redirects and CLUSTER SLOTS use.
 pub fn endpoint_type(params: &Params) -> EndpointType {
     match params.cluster_preferred_endpoint_type {
-        "hostname" => EndpointType::Hostname,
-        "unknown-endpoint" => EndpointType::Unknown,
-        _ if params.announced_name().is_some() && params.cluster_announce_hostname.is_empty() => {
+        PreferredEndpoint::Hostname => EndpointType::Hostname,
+        PreferredEndpoint::Unknown => EndpointType::Unknown,
+        PreferredEndpoint::Ip
+            if params.announced_name().is_some() && params.cluster_announce_hostname.is_empty() =>
+        {
             EndpointType::Announced
         }
-        _ => EndpointType::Ip,
+        PreferredEndpoint::Ip => EndpointType::Ip,
     }
 }
 

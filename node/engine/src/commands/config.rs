@@ -144,7 +144,7 @@ pub(super) fn assign(
 ) -> CommandResult {
     let before = call.services.latest_params();
     let after = with_assignments(&before, chosen)?;
-    if after.ack_mode == "durable" && call.services.cluster().is_none() {
+    if after.ack_mode.is_durable() && call.services.cluster().is_none() {
         return Err(failed(
             "ack-mode",
             "durable mode requires a cluster or replication group",

@@ -188,7 +188,7 @@ pub(super) fn refresh_consistency(core: &mut Core) {
 /// Whether this node is a replica with `ack-mode durable` in its local configuration, which is all that a new
 /// replica knows until it learns its shard's mode.
 fn joins_durable_shard(core: &Core) -> bool {
-    core.role.is_replica() && core.params.ack_mode == "durable"
+    core.role.is_replica() && core.params.ack_mode.is_durable()
 }
 
 fn refresh_durable_state(core: &mut Core) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
-use almandine_catalog::params::{Params, PasswordHash};
+use almandine_catalog::params::{self, Params, PasswordHash};
 use almandine_cluster::health::{Capabilities, TierVitals, UserLogins};
 use almandine_cluster::topology::{AckMode, MirrorState, Site};
 use almandine_cluster::view::Verdict;
@@ -30,7 +30,7 @@ impl Node {
         let mut params = Params::clone(&self.params());
         // A durable shard stays durable under a primary that has not been told so.
         if shard.is_some_and(|it| it.ack_mode == AckMode::Durable) {
-            params.ack_mode = "durable";
+            params.ack_mode = params::AckMode::Durable;
         }
         let mut own = requirements::configured(&params);
         own.memory = (self.needed_memory(), self.memory_limit(&params));

@@ -38,7 +38,7 @@ pub fn configured(params: &Params) -> Capabilities {
         parameters: parameters.collect(),
         memory: (0, params.maxmemory),
         clients: (0, params.maxclients as u64),
-        required_replicas: required_replicas(params, params.ack_mode == "durable"),
+        required_replicas: required_replicas(params, params.ack_mode.is_durable()),
         ..Capabilities::default()
     }
 }

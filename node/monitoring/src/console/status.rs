@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use almandine_catalog::VERSION;
+use almandine_catalog::params::kind::Keywords;
 use almandine_engine::cluster::announced;
 use almandine_engine::report::members::Members;
 use almandine_engine::report::{CommandThreadReport, NodeReport};
@@ -130,7 +131,7 @@ fn identity(node: &NodeReport) -> Identity {
         mode: server.mode,
         group: server.group.clone(),
         address: own.map_or_else(|| format!(":{}", server.port), announced::display),
-        ack_mode: node.params.ack_mode,
+        ack_mode: node.params.ack_mode.keyword(),
         uptime_s: server.uptime.as_secs(),
         time_ms: u64::try_from(server.time.as_millis()).unwrap_or(u64::MAX),
     }

@@ -2,8 +2,8 @@
 //!
 //! An impairment is the reason that a running node is unable to serve. `isr` stands for in-sync replicas.
 
-use almandine_catalog::params::Params;
 use almandine_catalog::params::node_timeout::NodeTimeout;
+use almandine_catalog::params::{self, Params};
 use almandine_cluster::dataset::{Activity, Observation};
 use almandine_cluster::driver::{DataSource, NodeView};
 use almandine_cluster::failover::{
@@ -42,12 +42,12 @@ pub(crate) fn settings(params: &Params) -> Settings {
             _ => ShardSize::Replicas(params.cluster_replicas.into()),
         },
         two_node_policy: match params.two_node_policy {
-            "consistent" => TwoNodePolicy::Consistent,
-            _ => TwoNodePolicy::PrimarySurvives,
+            params::TwoNodePolicy::Consistent => TwoNodePolicy::Consistent,
+            params::TwoNodePolicy::PrimarySurvives => TwoNodePolicy::PrimarySurvives,
         },
         ack_mode: match params.ack_mode {
-            "durable" => AckMode::Durable,
-            _ => AckMode::Async,
+            params::AckMode::Durable => AckMode::Durable,
+            params::AckMode::Async => AckMode::Async,
         },
         min_insync: params.min_insync as usize,
         min_replicas: params.min_replicas_to_write as usize,

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use almandine_catalog::params::CertificateUser;
 use almandine_platform::net::socket_id;
 use almandine_storage::formats::disk::spare;
 use tokio::net::{TcpListener, TcpStream};
@@ -153,9 +154,9 @@ impl WorkerAssignment {
             return reject(Established { socket, session }, reason);
         }
         let users = match params.tls_auth_clients_user {
-            "CN" => session.peer_names().common.into_iter().collect(),
-            "URI" => session.peer_names().uris,
-            _ => Vec::new(),
+            CertificateUser::CommonName => session.peer_names().common.into_iter().collect(),
+            CertificateUser::Uri => session.peer_names().uris,
+            CertificateUser::Off => Vec::new(),
         };
         self.start(Some(users), move || Socket::adopt(socket, Some(session)));
     }

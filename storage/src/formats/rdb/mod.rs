@@ -86,9 +86,10 @@ pub enum Verify {
 }
 
 /// Which RDB versions to accept (`rdb-version-check`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Versions {
     /// Only known versions.
+    #[default]
     Known,
     /// Also later versions, provided that they contain only known types.
     Any,

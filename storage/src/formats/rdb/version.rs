@@ -9,9 +9,10 @@ use super::{
 };
 
 /// The server family that defines the type bytes and opcodes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Family {
     /// Redis, and Valkey up to 8.
+    #[default]
     Redis,
     /// Valkey from 9 on.
     Valkey,

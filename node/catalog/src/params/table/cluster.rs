@@ -206,9 +206,9 @@ topic! {
 
         /// Behavior of a primary that restarts while the only other Raft voter is unreachable: `primary-survives`
         /// resumes serving its data; `consistent` waits for the other node.
-        two_node_policy: &'static str {
+        two_node_policy: TwoNodePolicy {
             default: "primary-survives",
-            kind: Choice(&["primary-survives", "consistent"]),
+            kind: OneOf::ANY,
             change: Live,
             support: Works,
             successor: Free,
@@ -216,9 +216,9 @@ topic! {
 
         /// When a primary acknowledges a write: `async` after applying it locally, `durable` once every in-sync replica
         /// also has it. Set it on every node. Switching from `durable` to `async` requires CONFIG SET on the primary.
-        ack_mode: &'static str {
+        ack_mode: AckMode {
             default: "async",
-            kind: Choice(&["async", "durable"]),
+            kind: OneOf::ANY,
             change: Live,
             support: Works,
             successor: Ranked(&["async", "durable"]),
@@ -485,9 +485,9 @@ topic! {
 
         /// Kind of node address used in redirects and CLUSTER SLOTS. `unknown-endpoint` makes clients reuse the host
         /// that they connected to.
-        cluster_preferred_endpoint_type: &'static str {
+        cluster_preferred_endpoint_type: PreferredEndpoint {
             default: "ip",
-            kind: Choice(&["ip", "hostname", "unknown-endpoint"]),
+            kind: OneOf::ANY,
             change: Live,
             support: Works,
             successor: Rehearsed,

@@ -360,9 +360,9 @@ topic! {
         }
 
         /// Syslog facility to log to.
-        syslog_facility: &'static str {
+        syslog_facility: SyslogFacility {
             default: "local0",
-            kind: Choice(&["user", "local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7"]),
+            kind: OneOf::ANY,
             change: Startup,
             support: Works,
             successor: Free,

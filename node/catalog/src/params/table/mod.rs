@@ -32,6 +32,7 @@ mod replication;
 mod security;
 mod tls;
 
+use almandine_storage::formats::rdb::{Family, Versions};
 use almandine_storage::keyspace::compression::Compression;
 use almandine_storage::types::time_series::DuplicatePolicy;
 
@@ -45,7 +46,8 @@ use crate::params::compound::{
 };
 use crate::params::entry::{join_topics, parameters};
 use crate::params::enums::{
-    DisklessLoad, Fsync, IoUring, LogFormat, LogLevel, Permission, Policy, Supervised,
+    AckMode, CertificateUser, ClientAuth, DefaultChannels, DisklessLoad, Fsync, IoUring, LogFormat,
+    LogLevel, Permission, Policy, PreferredEndpoint, Supervised, SyslogFacility, TwoNodePolicy,
 };
 use crate::params::group_name::GroupName;
 use crate::params::kind::{

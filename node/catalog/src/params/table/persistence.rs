@@ -61,9 +61,9 @@ topic! {
 
         /// Encoding of hash field TTLs in RDB files and DUMP payloads: `redis` is readable by Redis 7.4 and later,
         /// `valkey` by Valkey 9 and later.
-        rdb_family: &'static str {
+        rdb_family: Family {
             default: "redis",
-            kind: Choice(&["redis", "valkey"]),
+            kind: OneOf::ANY,
             change: Live,
             support: Works,
             successor: Equal,
@@ -71,9 +71,9 @@ topic! {
 
         /// Handling of RDB files with an unknown, newer version: `strict` rejects them; `relaxed` loads them unless
         /// they contain unknown data.
-        rdb_version_check: &'static str {
+        rdb_version_check: Versions {
             default: "strict",
-            kind: Choice(&["strict", "relaxed"]),
+            kind: OneOf::ANY,
             change: Live,
             support: Works,
             successor: Free,

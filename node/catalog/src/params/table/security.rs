@@ -130,9 +130,9 @@ topic! {
         }
 
         /// Pub/sub channels that a new ACL user may access: all (`allchannels`) or none (`resetchannels`).
-        acl_pubsub_default: &'static str {
+        acl_pubsub_default: DefaultChannels {
             default: "resetchannels",
-            kind: Choice(&["allchannels", "resetchannels"]),
+            kind: OneOf::ANY,
             change: Live,
             support: Works,
             successor: Equal,

@@ -114,9 +114,9 @@ topic! {
 
         /// Require TLS clients to present a valid certificate. `optional` verifies a certificate only if one is
         /// presented.
-        tls_auth_clients: &'static str {
+        tls_auth_clients: ClientAuth {
             default: "yes",
-            kind: Choice(&["no", "yes", "optional"]),
+            kind: OneOf::ANY,
             change: Live,
             support: Works,
             successor: Equal,
@@ -124,9 +124,9 @@ topic! {
 
         /// Client certificate field that names the ACL user to authenticate as: the common name (`CN`) or a subject
         /// alternative name (`URI`). `off` disables this.
-        tls_auth_clients_user: &'static str {
+        tls_auth_clients_user: CertificateUser {
             default: "off",
-            kind: Choice(&["CN", "URI", "off"]),
+            kind: OneOf::ANY,
             change: Live,
             support: Works,
             successor: Equal,

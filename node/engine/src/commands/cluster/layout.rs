@@ -52,7 +52,7 @@ fn layout(call: &mut NodeCall<'_>) -> CommandResult {
 /// Refuses a layout with too few replicas for a shard to accept writes. With `ack-mode durable`, a write needs
 /// `min-insync` up-to-date nodes, including the primary.
 fn check_writable(call: &NodeCall<'_>, layout: Layout) -> CommandResult {
-    let is_durable = call.params.ack_mode == "durable"
+    let is_durable = call.params.ack_mode.is_durable()
         || topology(call)?
             .shards()
             .values()

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use almandine_acl::{Context, DEFAULT_USER, Login, User};
 use almandine_catalog::OwnedRequest;
 use almandine_catalog::channels::Kind;
-use almandine_catalog::params::PasswordHash;
+use almandine_catalog::params::{CertificateUser, PasswordHash};
 use almandine_cluster::replication_ids::History;
 use almandine_forwarding::recent::{start_of_shard, switch_history};
 use almandine_forwarding::state::SubscriptionChange;
@@ -46,7 +46,7 @@ impl Core {
         } = attach;
         let key = identity.key;
         // Only a node that has proved its own certificate can vouch for that of a client.
-        if !self.params.tls_cluster || self.params.tls_auth_clients_user == "off" {
+        if !self.params.tls_cluster || self.params.tls_auth_clients_user == CertificateUser::Off {
             identity.tls.iter_mut().for_each(Vec::clear);
         }
         let has_certificate = identity.tls.iter().any(|names| !names.is_empty());

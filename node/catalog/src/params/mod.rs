@@ -11,7 +11,7 @@
 //!   version.rs       the reported Redis version           sharing.rs        cluster-wide parameters
 //!   modules.rs       `loadmodule` lines                   switch.rs         keywords that mean `yes`
 //!   security.rs      token login and the audit log        successor.rs      what a primary's successor must match
-//!   endpoint.rs      endpoint port validation             secret_files.rs   files that override secrets
+//!   endpoint.rs      endpoint validation                  secret_files.rs   secrets that are read from files
 //!   per_database.rs  values for single databases          probability.rs    error rates of filters
 //!   time_series.rs   defaults of time series
 //! ```

@@ -29,6 +29,7 @@ mod memory;
 mod network;
 mod persistence;
 mod replication;
+mod routing;
 mod security;
 mod tls;
 
@@ -91,6 +92,7 @@ join_topics! {[
     persistence,
     replication,
     cluster,
+    routing,
     discovery,
     tls,
     affinity,

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use almandine_catalog::params::{Change, Param, Successor, Support, TABLE};
 use almandine_engine::commands::table;
+use almandine_monitoring::metrics::METRICS;
 use almandine_tests::facts;
 use almandine_tests::repository::{manual_pages, root};
 
@@ -22,6 +23,11 @@ fn parameter_reference_is_current() {
 #[test]
 fn command_reference_is_current() {
     check_section("docs/reference/commands.md", "commands", &commands());
+}
+
+#[test]
+fn metric_reference_is_current() {
+    check_section("docs/reference/monitoring.md", "metrics", &metrics());
 }
 
 #[test]
@@ -189,6 +195,24 @@ fn row_name(group: &str, command: &str) -> String {
         _ => group,
     }
     .to_lowercase()
+}
+
+fn metrics() -> String {
+    let mut text = String::from("\n| metric | type | meaning |\n|---|---|---|\n");
+    for metric in METRICS {
+        let name = match metric.labels {
+            [] => metric.name.to_owned(),
+            labels => format!("{}{{{}}}", metric.name, labels.join(",")),
+        };
+        let kind = format!("{:?}", metric.kind).to_lowercase();
+        let meaning = match metric.details {
+            Some(details) => format!("{} {details}", metric.help),
+            None => metric.help.to_owned(),
+        };
+        text.push_str(&format!("| `{name}` | {kind} | {meaning} |\n"));
+    }
+    text.push('\n');
+    text
 }
 
 fn parameters() -> String {

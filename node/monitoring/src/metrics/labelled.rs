@@ -1,4 +1,4 @@
-//! The redis_exporter metrics that have labels or combine several INFO fields.
+//! The redis_exporter metrics that have labels or combine several INFO fields, and the metrics of each database.
 
 use almandine_catalog::params::Params;
 use almandine_engine::report::commands::{CommandStat, Latency};
@@ -10,6 +10,7 @@ use almandine_journal::replication::{LinkState, Upstream};
 use almandine_platform::process;
 
 use super::exposition::{Exposition, Kind};
+use super::{Metric, table};
 
 /// Writes the metrics derived from the node report.
 pub(super) fn write_node(node: &NodeReport, out: &mut Exposition) {
@@ -293,70 +294,37 @@ fn databases(non_empty: &[Database], count: usize, out: &mut Exposition) {
 
 fn database_usage(usages: &[DatabaseUsage], out: &mut Exposition) {
     type Value = fn(&DatabaseUsage) -> u64;
-    let values: [(&str, Kind, &str, Value); 5] = [
-        (
-            "almandine_db_memory_used_bytes",
-            Kind::Gauge,
-            "Estimated size of the keys and values of a database.",
-            |db| db.bytes,
-        ),
-        (
-            "almandine_db_memory_max_bytes",
-            Kind::Gauge,
-            "This node's share of the limit of a database, or 0.",
-            |db| db.limit,
-        ),
-        (
-            "almandine_db_evicted_keys_total",
-            Kind::Counter,
-            "Keys evicted from a database.",
-            |db| db.activity.evicted,
-        ),
-        (
-            "almandine_db_keyspace_hits_total",
-            Kind::Counter,
-            "Lookups in a database that found their key.",
-            |db| db.activity.hits,
-        ),
-        (
-            "almandine_db_keyspace_misses_total",
-            Kind::Counter,
-            "Lookups in a database that found no key.",
-            |db| db.activity.misses,
-        ),
+    if usages.is_empty() {
+        return;
+    }
+    let values: [(Metric, Value); 5] = [
+        (table::DB_MEMORY_USED_BYTES, |db| db.bytes),
+        (table::DB_MEMORY_MAX_BYTES, |db| db.limit),
+        (table::DB_EVICTED_KEYS_TOTAL, |db| db.activity.evicted),
+        (table::DB_KEYSPACE_HITS_TOTAL, |db| db.activity.hits),
+        (table::DB_KEYSPACE_MISSES_TOTAL, |db| db.activity.misses),
     ];
-    for (name, kind, help, value) in values.into_iter().filter(|_| !usages.is_empty()) {
-        out.family(name, kind, help);
+    for (metric, value) in values {
+        metric.start(out);
         for db in usages {
             let label = format!("db{}", db.number);
-            out.series(name, &[("db", &label)], value(db) as f64);
+            metric.write_series(&[&label], value(db) as f64, out);
         }
     }
 }
 
 fn cluster_databases(databases: &ClusterDatabases, out: &mut Exposition) {
     let label = |db| format!("db{db}");
-    let (requests, home) = ("almandine_db_requests_total", "almandine_db_home_slot");
-    out.family(
-        requests,
-        Kind::Counter,
-        "Requests by the selected database of a cluster.",
-    );
+    table::DB_REQUESTS_TOTAL.start(out);
     for db in 0..databases.count {
         let count = databases.activity.get(db).requests;
-        out.series(requests, &[("db", &label(db))], count as f64);
+        table::DB_REQUESTS_TOTAL.write_series(&[&label(db)], count as f64, out);
     }
-    out.family(
-        home,
-        Kind::Gauge,
-        "The slot of a whole database, or -1 for a sharded one.",
-    );
+    table::DB_HOME_SLOT.start(out);
     for db in 0..databases.count {
-        let slot = databases
-            .homes
-            .get(db)
-            .map_or(-1.0, |slot| slot.index() as f64);
-        out.series(home, &[("db", &label(db))], slot);
+        let home = databases.homes.get(db);
+        let slot = home.map_or(-1.0, |slot| slot.index() as f64);
+        table::DB_HOME_SLOT.write_series(&[&label(db)], slot, out);
     }
 }
 

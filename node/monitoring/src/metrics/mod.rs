@@ -4,22 +4,27 @@
 //! ```text
 //!   exposition.rs   text encoding                        fields.rs   INFO fields exported unchanged
 //!   labelled.rs     redis_exporter metrics with labels   native.rs   failovers, acknowledgements, members
-//!   site.rs         the other site
+//!   site.rs         the other site                       table.rs    one entry for each native metric
+//!   entry.rs        entry type and the table macro
 //! ```
 
+mod entry;
 mod exposition;
 mod fields;
 mod labelled;
 mod native;
 mod site;
+mod table;
 
 use std::time::Duration;
 
 use almandine_engine::report::server::cpu_fields;
 use almandine_engine::report::{CommandThreadReport, NodeReport};
 
-use self::exposition::{Exposition, Kind};
-pub use exposition::Style;
+use self::exposition::Exposition;
+pub use entry::Metric;
+pub use exposition::{Kind, Style};
+pub use table::METRICS;
 
 /// Renders all metrics. The second argument is the command thread's latest report and its age, if there is one
 /// yet.

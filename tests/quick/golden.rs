@@ -1,16 +1,13 @@
 //! This version opens the data directories, and reads the bus messages, of every release in `data/golden/releases`.
 
-use std::path::{Path, PathBuf};
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 
 use almandine_cluster::frame::Frame;
 use almandine_monitoring::console::summary;
 use almandine_probe::free_port;
-use almandine_tests::golden::{Expected, ExpectedNode, copy_tree, entries, flatten, read_expected};
-use almandine_tests::process::{
-    Directory, Server, ServerBuilder, ServerProcess, StartError, wait_until,
-};
+use almandine_tests::golden::{Expected, ExpectedNode, Release, flatten};
+use almandine_tests::process::{Server, ServerBuilder, ServerProcess, StartError, wait_until};
 use almandine_tests::resp::info_field;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -19,29 +16,35 @@ const START_ATTEMPTS: usize = 5;
 /// How many captures a test opens at once. All of them together have more nodes than two cores can serve with heartbeats.
 const OPEN_MAX: usize = 4;
 
-struct Node {
-    process: ServerProcess,
-    _dir: Directory,
+/// The data directories that the nodes of a release have left in one scenario.
+struct Capture<'a> {
+    release: &'a Release,
+    /// Such as `group-killed`.
+    dir: String,
+    expected: Expected,
 }
 
-fn releases() -> Vec<PathBuf> {
-    entries(&Path::new(almandine_tests::DIR).join("data/golden/releases"))
-}
-
-/// Returns the saved data directories of a scenario, in all releases that have it.
-fn captures(scenario: &str) -> Vec<PathBuf> {
-    let names = ["killed", "stopped"].map(|stop| format!("{scenario}-{stop}"));
-    let releases = releases();
-    let all = releases.iter().flat_map(|release| entries(release));
-    let found: Vec<_> = all
-        .filter(|path| names.iter().any(|name| path.ends_with(name)))
-        .collect();
-    assert!(!found.is_empty(), "no release has the scenario {scenario}");
+/// Returns the captures with these names, in all releases that have them.
+fn captures<'a>(releases: &'a [Release], dirs: &[String]) -> Vec<Capture<'a>> {
+    let mut found = Vec::new();
+    for release in releases {
+        for dir in dirs {
+            if let Some(expected) = release.expected(dir) {
+                found.push(Capture {
+                    release,
+                    dir: dir.clone(),
+                    expected,
+                });
+            }
+        }
+    }
+    assert!(!found.is_empty(), "no release has {dirs:?}");
     found
 }
 
 /// Starts all nodes at once in copies of their directories. Their ports are new, so they find each other through `cluster-seeds`.
-fn start(capture: &Path, expected: &Expected) -> Result<Vec<Node>, StartError> {
+fn start(capture: &Capture<'_>) -> Result<Vec<ServerProcess>, StartError> {
+    let expected = &capture.expected;
     let ports = |_| Ok((free_port()?, free_port()?));
     let ports: Vec<(u16, u16)> = expected
         .nodes
@@ -53,17 +56,18 @@ fn start(capture: &Path, expected: &Expected) -> Result<Vec<Node>, StartError> {
         .map(|(port, bus)| format!("127.0.0.1:{port}@{bus}"));
     let seeds: Vec<String> = seeds.collect();
     let start_one = |number: usize| {
-        let (dir, (port, bus_port)) = (Directory::new(), ports[number]);
-        copy_tree(&capture.join(number.to_string()), &dir.path(""));
-        let mut start = ServerBuilder::new(Server::Almandine).dir(&dir).port(port);
+        let (port, bus_port) = ports[number];
+        let files = capture.release.files(&format!("{}/{number}", capture.dir));
+        let mut start = ServerBuilder::new(Server::Almandine)
+            .files(files)
+            .port(port);
         if expected.nodes[number].id.is_some() {
             start = start.args(["--cluster-port", &bus_port.to_string()]);
             start = start.args(["--cluster-seeds"]).args(&seeds);
             // A node that starts late on a busy machine must not cause a failover.
             start = start.args(["--cluster-replica-no-failover", "yes"]);
         }
-        let process = start.args(&expected.args).run()?;
-        Ok(Node { process, _dir: dir })
+        start.args(&expected.args).run()
     };
     thread::scope(|scope| {
         let spawn = |number| scope.spawn(move || start_one(number));
@@ -86,8 +90,8 @@ fn call(node: &ServerProcess, command: &str) -> String {
 }
 
 /// Returns the first difference between a node and what was captured.
-fn compare(nodes: &[Node], number: usize, expected: &ExpectedNode) -> Result<(), String> {
-    let node = &nodes[number].process;
+fn compare(nodes: &[ServerProcess], number: usize, expected: &ExpectedNode) -> Result<(), String> {
+    let node = &nodes[number];
     let same = |what: &str, found: Option<&str>, wanted: &str| match found == Some(wanted) {
         true => Ok(()),
         false => Err(format!("node {number}: {what} is {found:?}, not {wanted}")),
@@ -97,7 +101,7 @@ fn compare(nodes: &[Node], number: usize, expected: &ExpectedNode) -> Result<(),
     match expected.primary {
         None => field("role", "master")?,
         Some(primary) => {
-            let port = nodes[primary].process.address().port();
+            let port = nodes[primary].address().port();
             field("master_port", &port.to_string())?;
             field("master_link_status", "up")?;
         }
@@ -114,25 +118,30 @@ fn compare(nodes: &[Node], number: usize, expected: &ExpectedNode) -> Result<(),
 }
 
 /// Returns an error until a write to the shard of a node is accepted and has reached that node.
-fn write_through(nodes: &[Node], number: usize, expected: &ExpectedNode) -> Result<(), String> {
+fn write_through(
+    nodes: &[ServerProcess],
+    number: usize,
+    expected: &ExpectedNode,
+) -> Result<(), String> {
     let mut reads = expected.reads.iter();
     let key = reads.find_map(|(command, _)| command.strip_prefix("GET "));
     let key = key.expect("a string key");
-    let primary = &nodes[expected.primary.unwrap_or(number)].process;
+    let primary = &nodes[expected.primary.unwrap_or(number)];
     let written = call(primary, &format!("SET {key} upgraded"));
     match (
         written.as_str(),
-        call(&nodes[number].process, &format!("GET {key}")),
+        call(&nodes[number], &format!("GET {key}")),
     ) {
         ("OK", read) if read == "upgraded" => Ok(()),
         (_, read) => Err(format!("node {number}: SET: {written}, GET: {read}")),
     }
 }
 
-fn open(capture: &Path) {
-    let (name, expected) = (capture.display(), read_expected(capture));
+fn open(capture: &Capture<'_>) {
+    let name = format!("{}/{}", capture.release.name, capture.dir);
+    let expected = &capture.expected;
     let is_port_taken = |started: &Result<_, StartError>| matches!(started, Err(StartError::Exited { log, .. }) if log.contains("in use"));
-    let mut attempts = (0..START_ATTEMPTS).map(|_| start(capture, &expected));
+    let mut attempts = (0..START_ATTEMPTS).map(|_| start(capture));
     let started = attempts.find(|started| !is_port_taken(started));
     let nodes = started
         .expect("free ports")
@@ -145,17 +154,19 @@ fn open(capture: &Path) {
             outcome.is_ok()
         });
         if let Err(difference) = outcome {
-            let logs: Vec<String> = nodes.iter().map(|node| node.process.log()).collect();
+            let logs: Vec<String> = nodes.iter().map(ServerProcess::log).collect();
             panic!("{name}: {difference}\n{}", logs.join("\n"));
         }
     }
 }
 
 fn open_all(scenario: &str) {
-    let captures = captures(scenario);
+    let releases = Release::all();
+    let dirs = ["killed", "stopped"].map(|stop| format!("{scenario}-{stop}"));
+    let captures = captures(&releases, &dirs);
     thread::scope(|scope| {
         for share in captures.chunks(captures.len().div_ceil(OPEN_MAX)) {
-            scope.spawn(move || share.iter().for_each(|capture| open(capture)));
+            scope.spawn(move || share.iter().for_each(open));
         }
     });
 }
@@ -168,12 +179,15 @@ fn standalone_nodes_of_every_release_start() {
 #[test]
 fn snapshots_of_every_release_load() {
     // A clean shutdown has saved everything.
-    let is_saved = |capture: &&PathBuf| capture.ends_with("standalone-stopped");
-    for capture in captures("standalone").iter().filter(is_saved) {
-        let mut expected = read_expected(capture);
-        expected.args.clear();
-        let nodes = start(capture, &expected).unwrap_or_else(|error| panic!("{error}"));
-        assert_eq!(compare(&nodes, 0, &expected.nodes[0]), Ok(()));
+    for mut capture in captures(&Release::all(), &["standalone-stopped".to_owned()]) {
+        capture.expected.args.clear();
+        let name = &capture.release.name;
+        let nodes = start(&capture).unwrap_or_else(|error| panic!("{name}: {error}"));
+        assert_eq!(
+            compare(&nodes, 0, &capture.expected.nodes[0]),
+            Ok(()),
+            "{name}"
+        );
     }
 }
 
@@ -221,12 +235,12 @@ fn clusters_with_an_index_and_the_newer_types_resume() {
 /// Re-encoding must give the same bytes, so that older releases can read this version's messages.
 #[test]
 fn bus_messages_of_every_release_decode_and_encode_unchanged() {
-    for release in releases() {
-        let mut files = entries(&release.join("bus"));
-        files.retain(|path| path.extension().is_some_and(|it| it == "msgpack"));
-        assert!(!files.is_empty(), "{} has no messages", release.display());
-        for path in files {
-            let (name, bytes) = (path.display(), fs::read(&path).expect("a message"));
+    for release in Release::all() {
+        let mut files = release.files("bus");
+        files.retain(|path, _| path.extension().is_some_and(|it| it == "msgpack"));
+        assert!(!files.is_empty(), "{} has no messages", release.name);
+        for (path, bytes) in files {
+            let name = format!("{}/bus/{}", release.name, path.display());
             let frame = Frame::from_bytes(&bytes).unwrap_or_else(|error| panic!("{name}: {error}"));
             let file = path.file_name().expect("a name").to_string_lossy();
             assert!(file.starts_with(frame.body.name()), "{name}: {frame:?}");

@@ -1,6 +1,17 @@
-//! Reads the data directories in `data/golden/releases`.
+//! Reads and writes the archives in `data/golden/releases`, which hold what earlier releases have stored and sent.
 //!
-//! `examples/capture_golden` writes them. Each scenario has a directory for each node, and `expected.txt`:
+//! `examples/capture_golden` writes an archive, and it never changes afterwards. It is named `VERSION.tar.zst`, or
+//! `VERSION-COMMIT.tar.zst` if several builds share that version. `tar -xf` unpacks it:
+//!
+//! ```text
+//!   SCENARIO-killed/   a capture: the directories 0, 1, ... of the nodes after `kill -9`, and expected.txt
+//!   SCENARIO-stopped/  the same after SHUTDOWN
+//!   bus/*.msgpack      one body of each kind of bus message that the scenarios cause
+//!   bus/*.stream       the greeting and first frames of both directions of one connection
+//! ```
+//!
+//! Lock files and the ballast are left out, and a file named `NAME.padded-to-LENGTH` is stored without its trailing zeros.
+//! `expected.txt` has these lines:
 //!
 //! ```text
 //!   args ARGUMENTS        of all nodes
@@ -8,10 +19,28 @@
 //!   read COMMAND = REPLY  what that node holds
 //! ```
 
-use std::fs;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use crate::resp::Value;
+
+const EXTENSION: &str = ".tar.zst";
+const COMPRESSION_LEVEL: i32 = 19;
+const PADDING_MARK: &str = ".padded-to-";
+/// Fewer trailing zeros stay in the file. sled preallocates 512 KiB.
+const PADDING_MIN: usize = 4096;
+
+/// The contents of files by their relative paths.
+pub type Files = BTreeMap<PathBuf, Vec<u8>>;
+
+/// The archive of one release, in memory.
+pub struct Release {
+    /// The version, followed by the commit if that is needed.
+    pub name: String,
+    files: Files,
+}
 
 pub struct Expected {
     pub args: Vec<String>,
@@ -24,15 +53,122 @@ pub struct ExpectedNode {
     pub reads: Vec<(String, String)>,
 }
 
-pub fn entries(dir: &Path) -> Vec<PathBuf> {
+impl Release {
+    /// Returns a release without files.
+    pub fn new(name: &str) -> Release {
+        Release {
+            name: name.to_owned(),
+            files: Files::new(),
+        }
+    }
+
+    /// Returns the path of the archive of a release.
+    pub fn path(name: &str) -> PathBuf {
+        archives().join(format!("{name}{EXTENSION}"))
+    }
+
+    /// Unpacks the archive of a release.
+    ///
+    /// # Panics
+    /// If it is missing or damaged.
+    pub fn open(name: &str) -> Release {
+        let path = Release::path(name);
+        let files = unpack(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        Release {
+            name: name.to_owned(),
+            files,
+        }
+    }
+
+    /// Unpacks all archives.
+    pub fn all() -> Vec<Release> {
+        let open = |path: &PathBuf| {
+            let file = path.file_name().expect("a name").to_string_lossy();
+            Release::open(file.strip_suffix(EXTENSION).expect("only archives"))
+        };
+        entries(&archives()).iter().map(open).collect()
+    }
+
+    /// Adds a file, without its padding.
+    pub fn add(&mut self, path: &Path, mut bytes: Vec<u8>) {
+        let zeros = bytes.iter().rev().take_while(|byte| **byte == 0).count();
+        let mut name = path.as_os_str().to_owned();
+        if zeros >= PADDING_MIN {
+            name.push(format!("{PADDING_MARK}{}", bytes.len()));
+            bytes.truncate(bytes.len() - zeros);
+        }
+        self.files.insert(name.into(), bytes);
+    }
+
+    /// Writes the archive.
+    ///
+    /// # Errors
+    /// Fails if it exists, because golden files never change.
+    pub fn save(&self) -> io::Result<()> {
+        let mut archive = tar::Builder::new(Vec::new());
+        for (path, bytes) in &self.files {
+            let mut header = tar::Header::new_gnu();
+            header.set_size(bytes.len() as u64);
+            header.set_mode(0o644);
+            header.set_uid(0);
+            header.set_gid(0);
+            archive.append_data(&mut header, path, bytes.as_slice())?;
+        }
+        let compressed = zstd::bulk::compress(&archive.into_inner()?, COMPRESSION_LEVEL)?;
+        File::create_new(Release::path(&self.name))?.write_all(&compressed)
+    }
+
+    /// Returns the files under a directory of the archive, with their padding.
+    pub fn files(&self, dir: &str) -> Files {
+        let mut files = Files::new();
+        for (path, bytes) in &self.files {
+            let Ok(path) = path.strip_prefix(dir) else {
+                continue;
+            };
+            let path = path.to_string_lossy();
+            let mut bytes = bytes.clone();
+            match path.split_once(PADDING_MARK) {
+                Some((path, length)) => {
+                    bytes.resize(length.parse().expect("a length"), 0);
+                    files.insert(path.into(), bytes)
+                }
+                None => files.insert(path.into_owned().into(), bytes),
+            };
+        }
+        files
+    }
+
+    /// Returns the description of a capture such as `group-killed`, if the release has it.
+    pub fn expected(&self, capture: &str) -> Option<Expected> {
+        let bytes = self.files.get(&Path::new(capture).join("expected.txt"))?;
+        Some(parse_expected(&String::from_utf8_lossy(bytes)))
+    }
+}
+
+fn archives() -> PathBuf {
+    Path::new(crate::DIR).join("data/golden/releases")
+}
+
+fn unpack(path: &Path) -> io::Result<Files> {
+    let mut archive = tar::Archive::new(zstd::Decoder::new(File::open(path)?)?);
+    let mut files = Files::new();
+    for entry in archive.entries()? {
+        let mut entry = entry?;
+        let mut bytes = Vec::new();
+        entry.read_to_end(&mut bytes)?;
+        files.insert(entry.path()?.into_owned(), bytes);
+    }
+    Ok(files)
+}
+
+fn entries(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     let mut paths: Vec<_> = entries.map(|it| it.expect("an entry").path()).collect();
     paths.sort();
     paths
 }
 
-pub fn read_expected(capture: &Path) -> Expected {
-    let text = fs::read_to_string(capture.join("expected.txt")).expect("a description");
+fn parse_expected(text: &str) -> Expected {
     let (mut args, mut nodes) = (Vec::new(), Vec::new());
     for line in text.lines() {
         match line.split_once(' ') {
@@ -50,47 +186,33 @@ pub fn read_expected(capture: &Path) -> Expected {
                 let node: &mut ExpectedNode = nodes.last_mut().expect("a node");
                 node.reads.push((command.to_owned(), reply.to_owned()));
             }
-            _ => panic!("{}: unknown line {line}", capture.display()),
+            _ => panic!("unknown line in expected.txt: {line}"),
         }
     }
     Expected { args, nodes }
 }
 
-/// Returns the files under a directory, with relative paths. `NAME.padded-to-N` becomes `NAME`, extended with zeros to N bytes.
-pub fn read_tree(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
-    let mut files = Vec::new();
+/// Returns the files under a directory.
+pub fn read_tree(dir: &Path) -> Files {
+    let mut files = Files::new();
     for path in entries(dir) {
-        let name = path.file_name().expect("a name").to_string_lossy();
+        let name = Path::new(path.file_name().expect("a name"));
         if path.is_dir() {
-            files.extend(
-                read_tree(&path)
-                    .into_iter()
-                    .map(|(inner, bytes)| (Path::new(&*name).join(inner), bytes)),
-            );
-            continue;
+            let inner = read_tree(&path).into_iter();
+            files.extend(inner.map(|(inner, bytes)| (name.join(inner), bytes)));
+        } else {
+            files.insert(name.to_owned(), fs::read(&path).expect("a file"));
         }
-        let mut bytes = fs::read(&path).expect("a file");
-        let (name, length) = name
-            .split_once(".padded-to-")
-            .map_or((&*name, bytes.len()), |(name, length)| {
-                (name, length.parse().expect("a length"))
-            });
-        bytes.resize(length, 0);
-        files.push((name.into(), bytes));
     }
     files
 }
 
-/// Writes a file, and creates its directories.
-pub fn write_file(path: &Path, bytes: &[u8]) {
-    fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
-    fs::write(path, bytes).expect("a copy");
-}
-
-/// Copies the files of [`read_tree`].
-pub fn copy_tree(from: &Path, to: &Path) {
-    for (name, bytes) in read_tree(from) {
-        write_file(&to.join(name), &bytes);
+/// Writes files under a directory, and creates the directories that they need.
+pub fn write_tree(dir: &Path, files: &Files) {
+    for (name, bytes) in files {
+        let path = dir.join(name);
+        fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
+        fs::write(path, bytes).expect("a copy");
     }
 }
 

@@ -6,9 +6,10 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::{fs, thread};
+use std::thread;
 
 use almandine_cluster::frame::{Body, Frame};
+use almandine_tests::golden::Release;
 
 /// The `cluster-secret` of all nodes.
 pub(crate) const SECRET: &str = "golden";
@@ -58,7 +59,7 @@ impl Recorder {
     }
 
     /// Stores the start of one connection, and the longest body of each kind of message.
-    pub(crate) fn save(self, out: &Path) {
+    pub(crate) fn save(self, release: &mut Release) {
         let connections = self.0.lock().expect("the lock is not poisoned");
         let bytes = |stream: &Stream| stream.lock().expect("the lock is not poisoned").clone();
         let connections: Vec<[Vec<u8>; 2]> = connections
@@ -78,16 +79,15 @@ impl Recorder {
                 }
             }
         }
-        fs::create_dir_all(out).expect("a directory");
         for (kind, body) in bodies {
-            fs::write(out.join(format!("{kind}.msgpack")), body).expect("a file");
+            release.add(Path::new(&format!("bus/{kind}.msgpack")), body.to_vec());
         }
         let is_long =
             |streams: &&[Vec<u8>; 2]| streams.iter().all(|it| frames(it).len() >= FRAMES_KEPT);
         if let Some(streams) = connections.iter().find(is_long) {
             for (side, stream) in ["dialler", "listener"].iter().zip(streams) {
                 let start = [&stream[..GREETING], &frames(stream)[..FRAMES_KEPT].concat()].concat();
-                fs::write(out.join(format!("{side}.stream")), start).expect("a file");
+                release.add(Path::new(&format!("bus/{side}.stream")), start);
             }
         }
     }

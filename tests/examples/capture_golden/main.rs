@@ -2,9 +2,10 @@
 //! read. `tests/quick/golden.rs` reads them.
 //!
 //! ```text
-//!   cargo run -p almandine-tests --example capture_golden -- BINARY tests/data/golden/releases/NAME [SCENARIO...]
+//!   cargo run -p almandine-tests --example capture_golden -- BINARY VERSION [SCENARIO...]
 //! ```
-//! Without scenarios all of them are captured. The nodes use the ports 7401-7403, 17401-17403 and 18401-18403. These
+//! It writes `tests/data/golden/releases/VERSION.tar.zst`. Without scenarios all of them are captured, so name
+//! those that the release supports. The nodes use the ports 7401-7403, 17401-17403 and 18401-18403. These
 //! end up in the stored topology, and no test uses them.
 //!
 //! `nodes.write(primary, tag, replicas)` writes sample keys with a hash tag, and waits until those replicas have them.
@@ -12,8 +13,10 @@
 mod bus;
 mod nodes;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
+
+use almandine_tests::golden::Release;
 
 use self::bus::Recorder;
 use self::nodes::{Nodes, Stop};
@@ -36,27 +39,31 @@ const SCENARIOS: [(&str, Scenario); 9] = [
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let is_known = |name: &String| SCENARIOS.iter().any(|(known, _)| known == name);
-    let (binary, out, chosen) = match args.as_slice() {
-        [binary, out, chosen @ ..] if chosen.iter().all(is_known) => (binary, out, chosen),
+    let (binary, version, chosen) = match args.as_slice() {
+        [binary, version, chosen @ ..] if chosen.iter().all(is_known) => (binary, version, chosen),
         _ => {
             let names = SCENARIOS.map(|(name, _)| name).join("|");
-            eprintln!("usage: capture_golden BINARY DIRECTORY [{names}]...");
+            eprintln!("usage: capture_golden BINARY VERSION [{names}]...");
             return ExitCode::FAILURE;
         }
     };
     let binary = Path::new(binary).canonicalize().expect("the binary exists");
-    let out = PathBuf::from(out);
-    assert!(!out.exists(), "golden files are never overwritten");
+    assert!(
+        !Release::path(version).exists(),
+        "golden files are never overwritten"
+    );
+    let mut release = Release::new(version);
     let recorder = Recorder::start();
     for (name, scenario) in SCENARIOS {
         if chosen.is_empty() || chosen.iter().any(|chosen| chosen == name) {
             for (stop, suffix) in [(Stop::Kill, "killed"), (Stop::Shutdown, "stopped")] {
                 eprintln!("capturing {name}-{suffix}");
-                scenario(&binary).capture(stop, &out.join(format!("{name}-{suffix}")));
+                scenario(&binary).capture(stop, &format!("{name}-{suffix}"), &mut release);
             }
         }
     }
-    recorder.save(&out.join("bus"));
+    recorder.save(&mut release);
+    release.save().expect("the archive is written");
     ExitCode::SUCCESS
 }
 

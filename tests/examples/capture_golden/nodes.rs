@@ -5,7 +5,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, wait_until};
+use almandine_tests::golden::{Release, read_tree};
+use almandine_tests::process::{Server, ServerBuilder, ServerProcess, wait_until};
 use almandine_tests::resp::{Value, info_field};
 
 use crate::bus::{self, SECRET};
@@ -81,7 +82,6 @@ pub(crate) struct Nodes {
 
 struct Node {
     process: ServerProcess,
-    dir: Directory,
     /// The hash tags of the data that it holds.
     tags: Vec<&'static str>,
 }
@@ -99,10 +99,8 @@ pub(crate) fn seed(number: usize) -> String {
 impl Nodes {
     pub(crate) fn start(binary: &Path, count: usize, args: &'static str) -> Nodes {
         let start = |number| {
-            let dir = Directory::new();
             let start = ServerBuilder::new(Server::AlmandineAt(binary.to_owned()))
                 .port(u16::try_from(port(number)).expect("a port"))
-                .dir(&dir)
                 .args(args.split(' '))
                 .args(["--cluster-secret", SECRET])
                 .args(["--cluster-port", &bus::port(number).to_string()])
@@ -110,7 +108,6 @@ impl Nodes {
                 .args([bus::proxy_port(number).to_string()]);
             Node {
                 process: start.run().unwrap_or_else(|error| panic!("{error}")),
-                dir,
                 tags: Vec::new(),
             }
         };
@@ -238,8 +235,8 @@ impl Nodes {
         Some(primary - port(0))
     }
 
-    /// Stops the nodes, and stores their directories and `expected.txt` in `out`.
-    pub(crate) fn capture(mut self, stop: Stop, out: &Path) {
+    /// Stops the nodes, and stores their directories and `expected.txt` under `name` in the release.
+    pub(crate) fn capture(mut self, stop: Stop, name: &str, release: &mut Release) {
         let expected = self.describe();
         let mut order: Vec<usize> = (0..self.nodes.len()).collect();
         order.sort_by_cached_key(|number| self.primary_of(*number).is_none());
@@ -265,9 +262,14 @@ impl Nodes {
             }
         }
         for (number, node) in self.nodes.iter().enumerate() {
-            copy_data(&node.dir.path(""), &out.join(number.to_string()));
+            let dir = Path::new(name).join(number.to_string());
+            for (path, bytes) in read_tree(node.process.dir()) {
+                if has_data(&path) {
+                    release.add(&dir.join(path), bytes);
+                }
+            }
         }
-        fs::write(out.join("expected.txt"), expected).expect("the description is written");
+        release.add(&Path::new(name).join("expected.txt"), expected.into_bytes());
     }
 
     /// Waits until `nodes.conf`, which is written with a delay, shows the current epoch.
@@ -278,7 +280,7 @@ impl Nodes {
             epoch.expect("an epoch").to_owned()
         });
         let (file, line) = (
-            self.nodes[number].dir.path("nodes.conf"),
+            self.nodes[number].process.dir().join("nodes.conf"),
             format!("currentEpoch {epoch} "),
         );
         let is_written = || fs::read_to_string(&file).is_ok_and(|text| text.contains(&line));
@@ -310,33 +312,8 @@ impl Nodes {
     }
 }
 
-/// Copies a directory without the log, lock files and the `.ballast` file, which only reserves disk space.
-fn copy_data(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("a directory");
-    for entry in fs::read_dir(from).expect("a directory") {
-        let entry = entry.expect("an entry");
-        let (path, name) = (entry.path(), entry.file_name());
-        let has_no_data = |it: &std::ffi::OsStr| it == "lock" || it == "ballast";
-        if path.is_dir() {
-            copy_data(&path, &to.join(name));
-        } else if name != "log" && !path.extension().is_some_and(has_no_data) {
-            copy_file(&path, &to.join(name));
-        }
-    }
-}
-
-/// sled, the database for cluster metadata, preallocates 512 KiB. A file that ends in so many zeros is stored without
-/// them, as `NAME.padded-to-LENGTH`.
-fn copy_file(from: &Path, to: &Path) {
-    const PADDING_MIN: usize = 4096;
-    let bytes = fs::read(from).expect("a file");
-    let zeros = bytes.iter().rev().take_while(|byte| **byte == 0).count();
-    let written = match zeros >= PADDING_MIN {
-        true => {
-            let name = format!("{}.padded-to-{}", to.display(), bytes.len());
-            fs::write(name, &bytes[..bytes.len() - zeros])
-        }
-        false => fs::write(to, bytes),
-    };
-    written.expect("a copy");
+/// Returns whether a file is captured. The log and lock files are not, nor is the ballast, which only reserves disk space.
+fn has_data(path: &Path) -> bool {
+    let extension = path.extension().unwrap_or_default();
+    !path.ends_with("log") && extension != "lock" && extension != "ballast"
 }

@@ -14,6 +14,7 @@ use almandine_probe::{NodeProcess, free_port};
 
 use super::spawn::spawn;
 use super::{build, wait_for, wait_until};
+use crate::golden::{Files, write_tree};
 use crate::resp::{Client, Protocol, Value, info_field};
 use crate::sys;
 
@@ -83,6 +84,7 @@ pub struct ServerBuilder {
     production_thread_placement: bool,
     port: Option<u16>,
     config_file: Option<PathBuf>,
+    files: Files,
 }
 
 /// A temporary directory that can outlive a server. Removed on drop.
@@ -133,6 +135,7 @@ impl ServerBuilder {
             production_thread_placement: false,
             port: None,
             config_file: None,
+            files: Files::new(),
         }
     }
 
@@ -170,6 +173,12 @@ impl ServerBuilder {
     /// Uses `dir`, which is kept after the server exits.
     pub fn dir(mut self, dir: &Directory) -> ServerBuilder {
         self.dir = Some(dir.0.clone());
+        self
+    }
+
+    /// Puts files into the server's directory before its first start.
+    pub fn files(mut self, files: Files) -> ServerBuilder {
+        self.files = files;
         self
     }
 
@@ -216,6 +225,7 @@ impl ServerBuilder {
             Some(dir) => dir.clone(),
             None => fresh_dir()?,
         };
+        write_tree(&dir, &self.files);
         let port = self.port.map_or_else(free_port, Ok)?;
         self.attempt_in(dir, port)
     }

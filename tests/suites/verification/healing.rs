@@ -4,8 +4,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use almandine_tests::cluster::Cluster;
-use almandine_tests::golden::copy_tree;
-use almandine_tests::process::Directory;
+use almandine_tests::golden::{read_tree, write_tree};
 use almandine_tests::resp::Value;
 use almandine_tests::sys::Tmpfs;
 
@@ -41,11 +40,10 @@ fn wait_for_removal(group: &Cluster, node: usize, file: &str) {
 /// Restarts a node of a pair with one of its directories on a volume of `bytes`.
 fn move_to_volume(group: &mut Cluster, node: usize, dir: &str, bytes: u64) -> Tmpfs {
     let dir = group.dir(node).path(dir);
-    let original = Directory::new();
     group.kill(node);
-    copy_tree(&dir, &original.path(""));
+    let original = read_tree(&dir);
     let volume = Tmpfs::mount(&dir, bytes);
-    copy_tree(&original.path(""), &dir);
+    write_tree(&dir, &original);
     group.restart(node).expect("the node restarts");
     // The only problem may be that the volume is small.
     wait_for_status(group.port(node), |status| {

@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::io::Write;
-use std::path::Path;
 use std::time::Duration;
 
 use super::host::Host;
@@ -14,7 +13,7 @@ use super::{
     addresses, clocks, databases, endpoint, eviction, healing, releases, reshapes, search,
 };
 use crate::os;
-use almandine_tests::golden;
+use almandine_tests::golden::{self, Release};
 
 pub(super) struct Operation {
     pub(super) name: &'static str,
@@ -501,23 +500,24 @@ fn finish_restore(trial: &mut Trial) -> Done {
     Ok(())
 }
 
-/// The directories of a group that the oldest release with groups left after `kill -9`.
-fn old_group() -> std::path::PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../data/golden/releases/24e64f3/group-killed")
+/// The oldest release with groups.
+fn old_release() -> Release {
+    os::outside(|| Release::open("0.1.0-24e64f3"))
 }
 
+/// Gives the nodes the directories that an old group left after `kill -9`.
 fn prepare_upgrade(trial: &mut Trial) -> Done {
+    let release = old_release();
     for (number, role) in ["other replica", "primary", "other replica"]
         .into_iter()
         .enumerate()
     {
         let node = trial.add(role, &["--replication-group", "golden"]);
         let host = &trial.nodes[node];
-        for (name, bytes) in
-            os::outside(|| golden::read_tree(&old_group().join(number.to_string())))
-        {
-            golden::write_file(&host.path("").join(name), &bytes);
-        }
+        golden::write_tree(
+            &host.path(""),
+            &release.files(&format!("group-killed/{number}")),
+        );
         os::write_back(host.id, "");
     }
     trial.set_seeds(3);
@@ -531,7 +531,7 @@ fn upgrade(trial: &mut Trial) -> Done {
 }
 
 fn check_upgrade(trial: &mut Trial) -> Done {
-    let expected = os::outside(|| golden::read_expected(&old_group()));
+    let expected = old_release().expected("group-killed").expect("a group");
     for (host, expected) in trial.nodes.iter().zip(&expected.nodes) {
         let id = host.info("replication", "group_node_id");
         if Some(&id) != expected.id.as_ref() {

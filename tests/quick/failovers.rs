@@ -6,13 +6,13 @@ use almandine_tests::failovers::{Scenario, assert_passes};
 
 /// The reverse failover: a node dies, the other is forced to take over, and the first returns and is forced in turn.
 #[test]
-fn two_nodes_take_over_from_each_other_by_force() {
-    assert_passes(Cluster, Async, Scenario::ForcedFailover, 1, 4);
+fn reverse_failover_of_a_cluster() {
+    assert_passes(Cluster, Async, Scenario::ReverseFailover, 1, 4);
 }
 
 #[test]
-fn two_node_group_supports_forced_failover() {
-    assert_passes(Group, Durable, Scenario::ForcedFailover, 1, 3);
+fn reverse_failover_of_a_durable_group() {
+    assert_passes(Group, Durable, Scenario::ReverseFailover, 1, 3);
 }
 
 #[test]

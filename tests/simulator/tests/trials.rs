@@ -37,7 +37,10 @@ simulations! {
     // `.ci/nightly` runs all points of pairs.
     fn the_survivor_of_a_pair_serves_again() {
         pass("crash-points --only pair-loss --every 101");
-        pass("crash-points --only pair-rejoin/cluster/async/primary-survives,pair-rejoin/group/durable/primary-survives");
+    }
+
+    fn reverse_failover_keeps_the_promised_keys() {
+        pass("crash-points --only reverse-failover/cluster/async/primary-survives,reverse-failover/group/durable/primary-survives");
     }
 
     fn migrations_survive_every_crash_point() {

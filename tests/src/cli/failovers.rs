@@ -17,7 +17,8 @@ failovers [--scenario NAME] [--ack-mode async|durable] [--times 20] [--seed N] [
     seed is the current time. Scenarios:
     automatic       kills primaries of three nodes, or of three shards of two (the default)
     witness         the same with two nodes and a witness
-    reverse         kills the primary of two nodes, runs CLUSTER FAILOVER FORCE, and restarts it as a replica
+    reverse-failover
+                    kills the primary of a pair, forces the other node, restarts the first, and forces it in turn
     planned         runs CLUSTER FAILOVER
     frozen          freezes a primary until a replica is promoted
     frozen-replica  freezes a replica and kills its primary

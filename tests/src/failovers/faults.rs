@@ -43,7 +43,7 @@ impl Runner<'_> {
         let exits = self.fixture.detected_exits();
         progress.mark(shard);
         self.fixture.cluster.kill(victim);
-        if self.plan.scenario == Scenario::ForcedFailover {
+        if self.plan.scenario == Scenario::ReverseFailover {
             let other = self.replica(shard, victim);
             let [_, forced] = self.fixture.promotion_commands();
             self.promote(other, forced)?;

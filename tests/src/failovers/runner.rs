@@ -138,7 +138,7 @@ impl Runner<'_> {
             Scenario::Frozen => self.freeze(shard, progress),
             Scenario::FrozenReplica => self.freeze_and_kill(shard, progress),
             Scenario::Partition => self.isolate(shard, progress),
-            Scenario::ForcedFailover | Scenario::Automatic | Scenario::Witness => {
+            Scenario::ReverseFailover | Scenario::Automatic | Scenario::Witness => {
                 self.kill(shard, progress)
             }
             Scenario::RestartEmpty => self.restart_empty(shard, progress),

@@ -11,9 +11,9 @@ use crate::cluster::ClusterMode;
 /// The fault injected in every round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scenario {
-    /// With two nodes, the primary is killed, CLUSTER FAILOVER FORCE promotes the replica, and the old primary rejoins.
-    /// The roles alternate each round.
-    ForcedFailover,
+    /// The primary of a pair is killed, and CLUSTER FAILOVER FORCE promotes the replica. The old primary returns as a
+    /// replica, and is forced in the next round.
+    ReverseFailover,
     /// A primary is killed and replaced by automatic failover.
     Automatic,
     /// Like `Automatic`, with two nodes and a witness (a Raft voter without data).
@@ -67,14 +67,14 @@ pub(super) struct Layout {
 }
 
 use Scenario::{
-    Automatic, ForcedFailover, Frozen, FrozenReplica, FullPrimary, FullReplica, FullSync,
-    Partition, Planned, RestartEmpty, Rewrite, SlowPrimary, SlowReplica, Snapshot,
-    TwoPrimariesKilled, Witness,
+    Automatic, Frozen, FrozenReplica, FullPrimary, FullReplica, FullSync, Partition, Planned,
+    RestartEmpty, ReverseFailover, Rewrite, SlowPrimary, SlowReplica, Snapshot, TwoPrimariesKilled,
+    Witness,
 };
 
 impl Scenario {
     pub const ALL: [Scenario; 16] = [
-        ForcedFailover,
+        ReverseFailover,
         Automatic,
         Witness,
         Planned,
@@ -95,7 +95,7 @@ impl Scenario {
     /// Returns the command-line name.
     pub fn name(self) -> &'static str {
         match self {
-            ForcedFailover => "reverse",
+            ReverseFailover => "reverse-failover",
             Automatic => "automatic",
             Witness => "witness",
             Planned => "planned",
@@ -117,7 +117,7 @@ impl Scenario {
     /// Returns the number of replicas per shard.
     fn replicas(self, shards: usize) -> Result<usize, String> {
         match (self, shards) {
-            (ForcedFailover | Witness, 1) => Ok(1),
+            (ReverseFailover | Witness, 1) => Ok(1),
             (_, 1) => Ok(2),
             (Automatic | Planned | Frozen | Partition | RestartEmpty, _) => Ok(1),
             _ => Err(format!("{self} supports only one shard")),

@@ -38,8 +38,8 @@ fn nothing_acknowledged_is_lost_when_a_durable_primary_is_killed() {
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_when_two_durable_nodes_take_over_from_each_other() {
-    run_cluster(AckMode::Durable, Scenario::ForcedFailover, 1, 3);
+fn reverse_failover_of_a_durable_cluster_loses_nothing() {
+    run_cluster(AckMode::Durable, Scenario::ReverseFailover, 1, 3);
 }
 
 #[test]

@@ -20,7 +20,7 @@ const SWITCHOVER: Duration = Duration::from_secs(1);
 const OPERATOR_DELAY: Duration = Duration::from_secs(8);
 /// Longer than `cluster-node-timeout`.
 const LATE_NETWORK: Duration = Duration::from_secs(3);
-/// How often `pair-rejoin` fails over.
+/// How often `reverse-failover` fails over.
 const TURNS: usize = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,10 +127,10 @@ pub(super) fn crash_points(children: &mut Children, options: Options, selection:
                     });
                 }
             }
-            let case = format!("pair-rejoin/{suffix}");
+            let case = format!("reverse-failover/{suffix}");
             if selection.has(&case) {
                 simulate(children, options, name(&case), move || {
-                    report::finish(pair.force_after_each_rejoin(&mut trial()))
+                    report::finish(pair.reverse_failover(&mut trial()))
                 });
             }
         }
@@ -309,8 +309,9 @@ impl Deployment {
         })
     }
 
-    /// Kills the primary as soon as the other node, which is new in the first turn, reports its link as up.
-    fn force_after_each_rejoin(self, trial: &mut Trial) -> Done {
+    /// Kills the primary as soon as the other node reports its link as up, forces that node, and restarts the first. The
+    /// roles alternate in each turn, and in the first turn the replica is new.
+    fn reverse_failover(self, trial: &mut Trial) -> Done {
         self.start(trial)?;
         for turn in 0..TURNS {
             let replica = await_link(trial)?;

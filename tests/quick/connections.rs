@@ -4,6 +4,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
 use almandine_probe::free_port;
+use almandine_tests::process::wait;
 use almandine_tests::process::{self, Server, ServerBuilder, ServerProcess, TestNode};
 use almandine_tests::resp::{Client, ClientError, Value};
 
@@ -11,14 +12,6 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const MEGABYTE: usize = 1 << 20;
 /// The unit of times in /proc.
 const TICKS_PER_SECOND: u64 = 100;
-
-#[track_caller]
-fn wait_until(what: &str, is_true: impl FnMut() -> bool) {
-    assert!(
-        process::wait_until(TIMEOUT, is_true),
-        "timed out waiting until {what}"
-    );
-}
 
 #[track_caller]
 fn call(client: &mut Client, line: &str) -> Value {
@@ -93,7 +86,7 @@ fn idle_timeout_spares_blocked_and_subscribed_clients() {
     call_ok(&mut control, "CONFIG SET timeout 1");
     let started = Instant::now();
     let id = id_of(&mut control);
-    wait_until("the idle client is closed", || {
+    wait("the idle client is closed", || {
         assert_ne!(client_list_line(&mut control, id), "");
         idle.is_readable()
     });
@@ -107,7 +100,7 @@ fn idle_timeout_spares_blocked_and_subscribed_clients() {
     let popped = ["list", "v"].map(Value::bulk).to_vec();
     let received = blocked.receive().expect("the blocked client is connected");
     assert_eq!(received, Value::Array(popped));
-    wait_until("the unblocked client times out", || blocked.is_readable());
+    wait("the unblocked client times out", || blocked.is_readable());
     assert_closed(&mut blocked);
 }
 
@@ -116,7 +109,7 @@ fn enforces_maxclients() {
     let node = TestNode::start_with(&["--maxclients", "3"]);
     let mut control = node.client();
     assert_alive(&mut control);
-    wait_until("the startup probe has disconnected", || {
+    wait("the startup probe has disconnected", || {
         let info = call(&mut control, "INFO clients").text();
         info.is_some_and(|info| info.contains("\r\nconnected_clients:1\r\n"))
     });
@@ -141,7 +134,7 @@ fn enforces_maxclients() {
     assert!(info.contains("\r\nrejected_connections:18\r\n"), "{info}");
     drop(clients.pop());
     let mut latecomer = None;
-    wait_until("a client slot is free", || {
+    wait("a client slot is free", || {
         let mut client = node.client();
         if is_admitted(&mut client) {
             latecomer = Some(client);
@@ -165,7 +158,7 @@ fn hard_output_limit_closes_connection() {
     let mut earlier = node.client();
     let earlier_id = id_of(&mut earlier);
     leave_unread(&mut earlier, 64);
-    wait_until("replies are buffered", || {
+    wait("replies are buffered", || {
         field(&client_list_line(&mut control, earlier_id), "omem") > 32 * MEGABYTE as u64
     });
     set_output_limit(&mut control, "normal 16mb 0 0");
@@ -173,7 +166,7 @@ fn hard_output_limit_closes_connection() {
     let later_id = id_of(&mut later);
     leave_unread(&mut later, 64);
     for id in [earlier_id, later_id] {
-        wait_until("the connection is closed", || {
+        wait("the connection is closed", || {
             client_list_line(&mut control, id).is_empty()
         });
     }
@@ -195,7 +188,7 @@ fn soft_output_limit_must_be_exceeded_continuously() {
     let mut slow = node.client();
     let slow_id = id_of(&mut slow);
     leave_unread(&mut slow, 32);
-    wait_until("the slow client is over the limit", || {
+    wait("the slow client is over the limit", || {
         let line = client_list_line(&mut control, slow_id);
         let pending = line.split(' ').find_map(|it| it.strip_prefix("omem="));
         pending.and_then(|it| it.parse().ok()) > Some(MEGABYTE)
@@ -208,7 +201,7 @@ fn soft_output_limit_must_be_exceeded_continuously() {
     let stalled_id = id_of(&mut stalled);
     let started = Instant::now();
     leave_unread(&mut stalled, 32);
-    wait_until("the stalled client is closed", || {
+    wait("the stalled client is closed", || {
         client_list_line(&mut control, stalled_id).is_empty()
     });
     assert!(started.elapsed() > Duration::from_secs(2));
@@ -230,7 +223,7 @@ fn subscribers_have_separate_output_limits() {
     for _ in 0..32 {
         assert_eq!(publish(&mut control), Value::Integer(1));
     }
-    wait_until("the soft limit ends the subscription", || {
+    wait("the soft limit ends the subscription", || {
         call(&mut control, "PUBSUB NUMSUB news")
             == Value::Array(vec![Value::bulk("news"), Value::Integer(0)])
     });
@@ -238,7 +231,7 @@ fn subscribers_have_separate_output_limits() {
     set_output_limit(&mut control, "pubsub 16mb 0 0");
     let mut subscriber = node.client();
     call(&mut subscriber, "SUBSCRIBE news");
-    wait_until("the hard limit ends the subscription", || {
+    wait("the hard limit ends the subscription", || {
         publish(&mut control) == Value::Integer(0)
     });
     assert_closed(&mut subscriber);
@@ -267,16 +260,16 @@ fn tcp_keepalive_applies_to_new_connections() {
     let node = TestNode::start_with(&["--tcp-keepalive", "100"]);
     let mut client = node.client();
     assert_alive(&mut client);
-    wait_until("the keepalive timer is set", || {
+    wait("the keepalive timer is set", || {
         matches!(timer(&node, &client), Timer::Keepalive(90..=100))
     });
     call_ok(&mut client, "CONFIG SET tcp-keepalive 0");
     let mut later = node.client();
     assert_alive(&mut later);
-    wait_until("no keepalive timer is set", || {
+    wait("no keepalive timer is set", || {
         timer(&node, &later) == Timer::None
     });
-    wait_until("the existing connection keeps its timer", || {
+    wait("the existing connection keeps its timer", || {
         matches!(timer(&node, &client), Timer::Keepalive(_))
     });
 }

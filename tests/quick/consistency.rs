@@ -76,16 +76,10 @@ impl Shard {
         client
     }
 
-    #[track_caller]
-    fn wait(&self, what: &str, condition: impl FnMut() -> bool) {
-        let is_met = wait_until(TIMEOUT, condition);
-        assert!(is_met, "timed out: {what}\n{}", self.nodes.logs());
-    }
-
     /// Waits until the primary has executed `command` once.
     #[track_caller]
     fn wait_until_executed(&self, command: &str) {
-        self.wait(command, || {
+        self.nodes.wait(command, |_| {
             let stats = self.nodes.call_ok(self.primary, "INFO commandstats").text();
             stats.is_some_and(|stats| stats.contains(&format!("cmdstat_{command}:calls=1,")))
         });
@@ -95,7 +89,8 @@ impl Shard {
     fn replace_primary(&self) {
         self.nodes.isolate(self.primary, LinkFault::Closed);
         let accepts = |number: &usize| self.nodes.try_call(*number, "SET k new") == Ok(Value::ok());
-        self.wait("a failover", || self.replicas.iter().any(accepts));
+        self.nodes
+            .wait("a failover", |_| self.replicas.iter().any(accepts));
     }
 }
 
@@ -198,7 +193,7 @@ fn a_replaced_primary_refuses_every_kind_of_read() {
         }
         let opt_out = "CONFIG SET cluster-allow-reads-when-down yes";
         shard.nodes.call_ok(shard.primary, opt_out);
-        shard.wait("stale reads are allowed", || {
+        shard.nodes.wait("stale reads are allowed", |_| {
             shard.nodes.call(shard.primary, "GET k") == Value::bulk("old")
         });
     }
@@ -220,7 +215,7 @@ fn clients_of_a_demoted_group_primary_get_no_replica_reads() {
     let shard = Shard::start(ClusterMode::Group, &[]);
     let mut client = shard.nodes.client(shard.primary);
     assert_eq!(client.line("FAILOVER").expect("a reply"), Value::ok());
-    shard.wait("the connection is closed", || {
+    shard.nodes.wait("the connection is closed", |_| {
         let Ok(replies) = client.pipeline(&[vec!["ROLE"], vec!["GET", "k"]]) else {
             return true;
         };
@@ -229,9 +224,11 @@ fn clients_of_a_demoted_group_primary_get_no_replica_reads() {
         assert!(!is_replica || replies[1].is_error(), "{replies:?}");
         false
     });
-    shard.wait("a new connection can read from the replica", || {
-        shard.nodes.try_call(shard.primary, "GET k") == Ok(Value::bulk("old"))
-    });
+    shard
+        .nodes
+        .wait("a new connection can read from the replica", |_| {
+            shard.nodes.try_call(shard.primary, "GET k") == Ok(Value::bulk("old"))
+        });
 }
 
 #[test]
@@ -258,7 +255,7 @@ fn hide_uncertain_write(mode: ClusterMode) {
         "{reply:?}"
     );
     shard.nodes.thaw(shard.replicas[0]);
-    shard.wait("the write is confirmed", || {
+    shard.nodes.wait("the write is confirmed", |_| {
         shard.nodes.call(shard.primary, "GET k") == Value::bulk("older")
     });
 }
@@ -270,7 +267,7 @@ fn remote_subscriber(shard: &mut Shard) -> (usize, Client) {
     nodes.meet(remote, shard.primary);
     nodes.wait_for_topology("four nodes", |topology| topology.nodes.len() == 4);
     let mut probe = subscriber(nodes, remote, "probe");
-    shard.wait("a message crosses the bus", || {
+    shard.nodes.wait("a message crosses the bus", |_| {
         nodes.call_ok(shard.primary, "PUBLISH probe hello");
         probe.is_readable()
     });
@@ -307,7 +304,7 @@ fn messages_of_an_uncertain_transaction_are_never_delivered() {
     shard.wait_until_executed("exec");
     shard.nodes.isolate(shard.primary, LinkFault::Closed);
     shard.nodes.thaw(shard.replicas[0]);
-    shard.wait("a failover", || {
+    shard.nodes.wait("a failover", |_| {
         let is_primary = |number: &usize| shard.nodes.group_field(*number, "role") == "master";
         shard.replicas.iter().any(is_primary)
     });
@@ -317,9 +314,11 @@ fn messages_of_an_uncertain_transaction_are_never_delivered() {
         assert!(received.is_err(), "{received:?}");
         assert!(local.is_readable(), "the connection is still open");
     }
-    shard.wait("the old primary rejoins as a replica", || {
-        shard.nodes.group_field(shard.primary, "master_link_status") == "up"
-    });
+    shard
+        .nodes
+        .wait("the old primary rejoins as a replica", |_| {
+            shard.nodes.group_field(shard.primary, "master_link_status") == "up"
+        });
     shard.nodes.call_ok(other, "PUBLISH news end");
     assert_eq!(remote.receive().expect("a message"), message("news", "end"));
 }
@@ -333,7 +332,7 @@ fn a_slow_script_releases_neither_its_messages_nor_earlier_replies_unconfirmed()
     shard.nodes.freeze(shard.replicas[0]);
     let script = "redis.call('PUBLISH','news','1')while(true)do--[[]]end";
     let mut writer = shard.send(&format!("SET k new; EVAL {script} 0"));
-    shard.wait("the script is suspended", || {
+    shard.nodes.wait("the script is suspended", |_| {
         error_code(&shard.nodes.call(shard.primary, "ECHO x")).as_deref() == Some("BUSY")
     });
     wait_until(QUIET, || writer.is_readable() && listener.is_readable());
@@ -367,7 +366,7 @@ fn a_client_that_took_a_loading_replica_for_the_primary_gets_no_replica_reads() 
         })
     };
     let mut client = wait_for(TIMEOUT, connect_while_loading).expect("the node is seen loading");
-    shard.wait("the replication link is up", || {
+    shard.nodes.wait("the replication link is up", |_| {
         shard.nodes.group_field(replica, "master_link_status") == "up"
     });
     let reply = client.line("GET k").expect("a reply");

@@ -1,16 +1,14 @@
 //! This version opens the data directories, and reads the bus messages, of every release in `data/golden/releases`.
 
 use std::thread;
-use std::time::Duration;
 
 use almandine_cluster::frame::Frame;
 use almandine_monitoring::console::summary;
 use almandine_probe::free_port;
 use almandine_tests::golden::{Expected, ExpectedNode, Release, flatten};
-use almandine_tests::process::{Server, ServerBuilder, ServerProcess, StartError, wait_until};
+use almandine_tests::process::{Server, ServerBuilder, ServerProcess, StartError, retry};
 use almandine_tests::resp::info_field;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// Another process may take a free port before the node does.
 const START_ATTEMPTS: usize = 5;
 /// How many captures a test opens at once. All of them together have more nodes than two cores can serve with heartbeats.
@@ -147,11 +145,9 @@ fn open(capture: &Capture<'_>) {
         .expect("free ports")
         .unwrap_or_else(|error| panic!("{name}: {error}"));
     for check in [compare, write_through] {
-        let mut outcome = Ok(());
-        wait_until(TIMEOUT, || {
+        let outcome = retry(|| {
             let mut all = expected.nodes.iter().enumerate();
-            outcome = all.try_for_each(|(number, node)| check(&nodes, number, node));
-            outcome.is_ok()
+            all.try_for_each(|(number, node)| check(&nodes, number, node))
         });
         if let Err(difference) = outcome {
             let logs: Vec<String> = nodes.iter().map(ServerProcess::log).collect();

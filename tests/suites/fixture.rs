@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use almandine_tests::cluster::{Cluster, ClusterMode, Plan};
-use almandine_tests::process::{Directory, Output, TestNode, Tool, wait_for};
+use almandine_tests::process::{Directory, Output, TestNode, Tool, wait_with};
 use almandine_tests::resp::Value;
 use serde_json::Value as Json;
 
@@ -37,10 +37,12 @@ pub(crate) fn exit_code(output: &Output) -> Option<i32> {
 pub(crate) fn wait_for_status(port: u16, condition: impl Fn(&Json) -> bool) -> Json {
     let read =
         || serde_json::from_str::<Json>(&run(port, "status --json").out).expect("valid JSON");
-    let Some(status) = wait_for(TIMEOUT, || Some(read()).filter(&condition)) else {
-        panic!("{:#}", read())
-    };
-    status
+    let diagnostics = || format!("{:#}", read());
+    wait_with(
+        "the status",
+        || Some(read()).filter(&condition),
+        diagnostics,
+    )
 }
 
 #[track_caller]
@@ -138,9 +140,5 @@ pub(crate) fn copy_files(from: &Path, to: &Path) {
 #[track_caller]
 pub(crate) fn wait_for_text(file: &Path, text: &str) {
     let read = || fs::read_to_string(file).unwrap_or_default();
-    assert!(
-        wait_for(TIMEOUT, || read().find(text)).is_some(),
-        "{text}: {}",
-        read()
-    );
+    wait_with(text, || read().find(text), read);
 }

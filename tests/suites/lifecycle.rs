@@ -28,14 +28,6 @@ fn wait_for_exit(node: &mut TestNode) -> ExitStatus {
     status
 }
 
-fn wait_for_log(node: &TestNode, text: &str) {
-    assert!(
-        wait_until(TIMEOUT, || node.log().contains(text)),
-        "{text:?} is not in the log:\n{}",
-        node.log()
-    );
-}
-
 fn error(client: &mut Client, line: &str) -> String {
     match client.line(line) {
         Ok(Value::Error(text)) => String::from_utf8_lossy(&text).into_owned(),
@@ -50,7 +42,7 @@ fn ok(client: &mut Client, line: &str) {
 #[test]
 fn logs_startup_and_shutdown() {
     let mut node = TestNode::start();
-    wait_for_log(&node, "Ready to accept connections");
+    node.wait_for_log("Ready to accept connections");
     let log = node.log();
     let pid = format!(" PID: {}", node.pid());
     let started = log.find(&pid).expect("the log names the process");
@@ -94,7 +86,7 @@ fn runs_under_systemd_syscall_filter() {
 #[test]
 fn every_kind_of_listener_is_ready() {
     let node = TestNode::start_with(&["--unixsocket", "node.sock"]);
-    wait_for_log(&node, "Ready to accept connections unix\n");
+    node.wait_for_log("Ready to accept connections unix\n");
     assert!(node.log().contains("Ready to accept connections tcp\n"));
 }
 
@@ -130,11 +122,11 @@ fn start_pending_shutdown() -> (TestNode, TestNode) {
     let mut replica = TestNode::start_with(&["--replicaof", &ip, &port]);
     node.allow_lost_links();
     replica.allow_lost_links();
-    wait_for_log(&replica, "MASTER <-> REPLICA sync: Finished with success");
+    replica.wait_for_log("MASTER <-> REPLICA sync: Finished with success");
     replica.freeze();
     ok(&mut node.client(), "SET key value");
     signal(&node, libc::SIGTERM);
-    wait_for_log(&node, "Waiting for replicas before shutting down.");
+    node.wait_for_log("Waiting for replicas before shutting down.");
     (node, replica)
 }
 
@@ -143,7 +135,7 @@ fn start_pending_shutdown() -> (TestNode, TestNode) {
 fn second_sigterm_does_not_interrupt_shutdown() {
     let (mut node, replica) = start_pending_shutdown();
     signal(&node, libc::SIGTERM);
-    wait_for_log(&node, "Received SIGTERM during shutdown");
+    node.wait_for_log("Received SIGTERM during shutdown");
     assert!(node.exit_status().is_none());
     replica.thaw();
     assert_eq!(wait_for_exit(&mut node).code(), Some(0));

@@ -73,7 +73,7 @@ fn standalone(binary: &Path) -> Nodes {
     nodes.write(0, "a", &[]);
     nodes.run(0, "SAVE");
     nodes.run(0, "BGREWRITEAOF");
-    nodes.wait_for(0, "INFO persistence", "aof_rewrite_in_progress:0");
+    nodes.wait_for_text(0, "INFO persistence", "aof_rewrite_in_progress:0");
     nodes.write(0, "b", &[]);
     nodes
 }
@@ -85,8 +85,8 @@ fn cluster(binary: &Path) -> Nodes {
     nodes.meet(1);
     nodes.run(1, "CLUSTER ADDSLOTSRANGE 0 8191");
     nodes.meet(2);
-    nodes.wait_for(0, "CLUSTER INFO", "cluster_state:ok");
-    nodes.wait_for(1, "CLUSTER INFO", "cluster_state:ok");
+    nodes.wait_for_text(0, "CLUSTER INFO", "cluster_state:ok");
+    nodes.wait_for_text(1, "CLUSTER INFO", "cluster_state:ok");
     // The hash tags `a` and `b` map to slots 15495 and 3300.
     nodes.write(0, "a", &[]);
     nodes.write(1, "b", &[]);
@@ -116,7 +116,7 @@ fn managed(binary: &Path) -> Nodes {
     nodes.run(1, "CLUSTER MIGRATION IMPORT 0 8191");
     nodes.wait_for_move("b", 0, &[1, 2]);
     nodes.run(0, "CLUSTER LAYOUT SET SHARDS 2 REPLICAS 1 PAUSED");
-    nodes.wait_for(0, "CLUSTER LAYOUT SHOW", "state:blocked");
+    nodes.wait_for_text(0, "CLUSTER LAYOUT SHOW", "state:blocked");
     nodes.expect("CONFIG GET maxmemory = maxmemory 1073741824");
     nodes.expect("AUTH golden golden = OK");
     nodes.expect("CLUSTER LAYOUT PAUSE = OK");
@@ -130,7 +130,7 @@ fn databases(binary: &Path) -> Nodes {
     nodes.run(0, "CLUSTER ADDSLOTSRANGE 0 16383");
     nodes.meet(1);
     nodes.replicate(1, 0);
-    nodes.wait_for(0, "INFO cluster", "cluster_databases:4");
+    nodes.wait_for_text(0, "INFO cluster", "cluster_databases:4");
     let id = nodes.run(0, "CLUSTER MYID");
     nodes.run(0, &format!("CLUSTER DATABASE WHOLE 0 {id}"));
     nodes.write(0, "a", &[1]);
@@ -146,7 +146,7 @@ fn pair(binary: &Path) -> Nodes {
     nodes.run(0, "CLUSTER ADDSLOTSRANGE 0 16383");
     nodes.meet(1);
     nodes.replicate(1, 0);
-    nodes.wait_for(0, "CLUSTER INFO", "cluster_state:ok");
+    nodes.wait_for_text(0, "CLUSTER INFO", "cluster_state:ok");
     nodes.write(0, "a", &[1]);
     nodes
 }
@@ -166,7 +166,7 @@ fn forced_failover(binary: &Path) -> Nodes {
     let mut nodes = pair(binary);
     nodes.kill(0);
     nodes.run(1, "CLUSTER FAILOVER FORCE");
-    nodes.wait_for(1, "INFO replication", "role:master");
+    nodes.wait_for_text(1, "INFO replication", "role:master");
     nodes.restart(0);
     nodes.wait_for_link(0, 1);
     nodes.write(1, "b", &[0]);
@@ -183,7 +183,7 @@ fn group(binary: &Path) -> Nodes {
         nodes.wait_for_link(replica, 0);
         nodes.wait_for_data(replica, "a");
     }
-    nodes.wait_for(0, "INFO replication", "group_voters:3");
+    nodes.wait_for_text(0, "INFO replication", "group_voters:3");
     nodes.run(0, &format!("FAILOVER TO 127.0.0.1 {}", nodes::port(1)));
     nodes.wait_for_link(0, 1);
     nodes.wait_for_link(2, 1);
@@ -200,7 +200,7 @@ fn indexed(binary: &Path) -> Nodes {
     nodes.run(0, "FT.CREATE golden SCHEMA field NUMERIC");
     nodes.write_all_types("a", &[1]);
     nodes.run(0, "BGREWRITEAOF");
-    nodes.wait_for(0, "INFO persistence", "aof_rewrite_in_progress:0");
+    nodes.wait_for_text(0, "INFO persistence", "aof_rewrite_in_progress:0");
     nodes.write_all_types("b", &[1]);
     nodes.expect("FT.SEARCH golden @field>0 NOCONTENT DIALECT 2 = 2 {a}hash {b}hash");
     nodes

@@ -3,15 +3,12 @@
 use std::fmt::Write;
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
 use almandine_tests::golden::{Release, read_tree};
-use almandine_tests::process::{Server, ServerBuilder, ServerProcess, wait_until};
-use almandine_tests::resp::{Value, info_field};
+use almandine_tests::process::{Server, ServerBuilder, ServerProcess, retry};
+use almandine_tests::resp::info_field;
 
 use crate::bus::{self, SECRET};
-
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A write, a read and its reply. `#` is a placeholder for a hash tag.
 const DATA: [(&str, &str, &str); 6] = [
@@ -123,32 +120,36 @@ impl Nodes {
     /// Runs a command, retrying while it returns an error.
     pub(crate) fn run(&self, number: usize, line: &str) -> String {
         let node = &self.nodes[number].process;
-        let mut reply = Value::Null;
-        let is_done = wait_until(TIMEOUT, || {
-            reply = node.client().line(line).expect("a reply");
-            !reply.is_error()
+        let outcome = retry(|| {
+            let reply = node.client().line(line).expect("a reply");
+            let text = reply.text().unwrap_or_default();
+            if reply.is_error() {
+                Err(text)
+            } else {
+                Ok(text)
+            }
         });
-        assert!(is_done, "{line}: {:?}\n{}", reply.text(), node.log());
-        reply.text().unwrap_or_default()
+        outcome.unwrap_or_else(|error| panic!("{line}: {error}\n{}", node.log()))
     }
 
-    pub(crate) fn wait_for(&self, number: usize, line: &str, text: &str) {
-        let found = wait_until(TIMEOUT, || self.run(number, line).contains(text));
-        let log = self.nodes[number].process.log();
-        assert!(found, "{line} does not show {text}\n{log}");
+    pub(crate) fn wait_for_text(&self, number: usize, line: &str, text: &str) {
+        let node = &self.nodes[number].process;
+        node.wait(&format!("{text} in {line}"), |_| {
+            self.run(number, line).contains(text)
+        });
     }
 
     pub(crate) fn wait_for_link(&self, replica: usize, primary: usize) {
         let port = format!("master_port:{}", port(primary));
-        self.wait_for(replica, "INFO replication", &port);
-        self.wait_for(replica, "INFO replication", "master_link_status:up");
+        self.wait_for_text(replica, "INFO replication", &port);
+        self.wait_for_text(replica, "INFO replication", "master_link_status:up");
     }
 
     /// Adds a node to the cluster of node 0.
     pub(crate) fn meet(&self, number: usize) {
         let (port, bus_port) = (port(0), bus::proxy_port(0));
         self.run(number, &format!("CLUSTER MEET 127.0.0.1 {port} {bus_port}"));
-        self.wait_for(number, "CLUSTER NODES", &self.id(0));
+        self.wait_for_text(number, "CLUSTER NODES", &self.id(0));
     }
 
     pub(crate) fn replicate(&self, replica: usize, primary: usize) {
@@ -173,7 +174,7 @@ impl Nodes {
         node.tags.push(tag);
         let keys = i64::try_from(node.tags.len() * DATA.len() + self.other_keys).ok();
         let count = || node.process.client().line("DBSIZE").ok()?.integer();
-        assert!(wait_until(TIMEOUT, || count() == keys), "keys are missing");
+        node.process.wait("the keys", |_| count() == keys);
     }
 
     /// Waits until the data of a hash tag has moved to other nodes.
@@ -284,7 +285,9 @@ impl Nodes {
             format!("currentEpoch {epoch} "),
         );
         let is_written = || fs::read_to_string(&file).is_ok_and(|text| text.contains(&line));
-        assert!(wait_until(TIMEOUT, is_written), "nodes.conf is out of date");
+        self.nodes[number]
+            .process
+            .wait("the epoch in nodes.conf", |_| is_written());
     }
 
     fn describe(&self) -> String {

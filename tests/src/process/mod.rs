@@ -3,6 +3,8 @@
 //! ```text
 //!   build.rs           finds the Almandine binary
 //!   server.rs          starts and controls a server process
+//!   directory.rs       temporary directories
+//!   wait.rs            waits for conditions
 //!   peers.rs           the Redis and Valkey servers to compare with
 //!   node.rs            a node that fails the test on unexpected log warnings
 //!   proxy.rs           a TCP proxy that can drop or stall connections
@@ -15,6 +17,7 @@
 
 mod browser;
 pub mod build;
+mod directory;
 mod http;
 mod node;
 mod peers;
@@ -23,18 +26,17 @@ mod server;
 mod spawn;
 mod syscall_faults;
 mod tool;
-
-pub use almandine_probe::{wait_for, wait_until};
+mod wait;
 
 pub use browser::Browser;
+pub use directory::Directory;
 pub use http::probe_passes;
 pub use node::TestNode;
 pub(crate) use node::{assert_no_warnings, specific_warning, unexpected_warnings};
 pub use proxy::{LinkFault, Proxy};
-pub use server::{
-    Directory, Identity, Server, ServerBuilder, ServerProcess, StartError, resident_bytes,
-};
+pub use server::{Identity, Server, ServerBuilder, ServerProcess, StartError, resident_bytes};
 pub(crate) use spawn::spawn;
 pub use syscall_faults::FaultInjector;
 pub(crate) use tool::required;
 pub use tool::{BackgroundProcess, Output, Tool};
+pub use wait::{retry, wait, wait_for, wait_for_field, wait_for_info, wait_until, wait_with};

@@ -2,7 +2,8 @@
 
 use std::ops::{Deref, DerefMut};
 
-use super::server::{Directory, Server, ServerBuilder, ServerProcess};
+use super::Directory;
+use super::server::{Server, ServerBuilder, ServerProcess};
 
 /// A node started by a test. On drop, the test fails if the log contains a panic or an ERROR or WARN line that was not
 /// allowed.

@@ -3,15 +3,15 @@
 use std::ffi::{OsStr, OsString};
 use std::fmt;
 use std::fs::{self};
-use std::io;
+use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use almandine_probe::{NodeProcess, free_port};
 
+use super::directory::{Directory, fresh_dir};
 use super::spawn::spawn;
 use super::{build, wait_for, wait_until};
 use crate::golden::{Files, write_tree};
@@ -85,40 +85,9 @@ pub struct ServerBuilder {
     port: Option<u16>,
     config_file: Option<PathBuf>,
     files: Files,
-}
-
-/// A temporary directory that can outlive a server. Removed on drop.
-#[derive(Debug)]
-pub struct Directory(PathBuf);
-
-impl Directory {
-    /// Creates an empty directory.
-    ///
-    /// # Panics
-    /// If it cannot be created.
-    pub fn new() -> Directory {
-        Directory(
-            fresh_dir().unwrap_or_else(|error| panic!("cannot create a test directory: {error}")),
-        )
-    }
-
-    /// Returns the path of `name` in this directory.
-    pub fn path(&self, name: &str) -> PathBuf {
-        self.0.join(name)
-    }
-}
-
-impl Default for Directory {
-    fn default() -> Self {
-        Directory::new()
-    }
-}
-
-impl Drop for Directory {
-    fn drop(&mut self) {
-        // Best effort: `cargo clean` removes any leftovers.
-        let _ = fs::remove_dir_all(&self.0);
-    }
+    environment: Vec<(String, String)>,
+    input: Option<String>,
+    has_test_settings: bool,
 }
 
 impl ServerBuilder {
@@ -136,6 +105,9 @@ impl ServerBuilder {
             port: None,
             config_file: None,
             files: Files::new(),
+            environment: Vec::new(),
+            input: None,
+            has_test_settings: true,
         }
     }
 
@@ -179,6 +151,28 @@ impl ServerBuilder {
     /// Puts files into the server's directory before its first start.
     pub fn files(mut self, files: Files) -> ServerBuilder {
         self.files = files;
+        self
+    }
+
+    /// Sets environment variables.
+    pub fn environment(mut self, variables: &[(&str, &str)]) -> ServerBuilder {
+        let variables = variables
+            .iter()
+            .map(|&(name, value)| (name.into(), value.into()));
+        self.environment.extend(variables);
+        self
+    }
+
+    /// Passes a short text on stdin.
+    pub fn input(mut self, text: &str) -> ServerBuilder {
+        self.input = Some(text.to_owned());
+        self
+    }
+
+    /// Sets no parameter but the port and the directory, for tests of the configuration itself. Other servers allow
+    /// DEBUG, save no snapshots, and take some variables from the test's environment.
+    pub fn without_test_settings(mut self) -> ServerBuilder {
+        self.has_test_settings = false;
         self
     }
 
@@ -232,7 +226,12 @@ impl ServerBuilder {
 
     fn attempt_in(&self, dir: PathBuf, port: u16) -> Result<ServerProcess, StartError> {
         let log_path = dir.join("log");
-        let mut command = NodeProcess::command(self.server.program(), &INHERITED_VARIABLES);
+        let inherited = if self.has_test_settings {
+            &INHERITED_VARIABLES[..]
+        } else {
+            &[]
+        };
+        let mut command = NodeProcess::command(self.server.program(), inherited);
         NodeProcess::log_to(&mut command, &log_path)?;
         command
             .args(&self.config_file)
@@ -240,16 +239,24 @@ impl ServerBuilder {
             .arg(port.to_string())
             .arg("--dir")
             .arg(&dir)
-            .args(["--enable-debug-command", "yes", "--save", ""])
+            .envs(self.environment.iter().cloned())
             .current_dir(&dir)
             .stdin(Stdio::null());
+        if let Some(text) = &self.input {
+            let (reader, mut writer) = io::pipe()?;
+            writer.write_all(text.as_bytes())?;
+            command.stdin(reader);
+        }
+        if self.has_test_settings {
+            command.args(["--enable-debug-command", "yes", "--save", ""]);
+        }
         // A test that sets the number of threads needs them in use, whatever the environment says.
         let sets_threads = self.args.iter().any(|it| {
             ["--threads", "--command-threads", "--shards"]
                 .iter()
                 .any(|flag| it == flag)
         });
-        if sets_threads && !self.production_thread_placement {
+        if sets_threads && self.has_test_settings && !self.production_thread_placement {
             command.env(PLACEMENT_VARIABLE, "0");
         }
         if !self.server.is_ours() {
@@ -464,7 +471,7 @@ impl ServerProcess {
     /// # Panics
     /// If it does not stop.
     pub fn freeze(&self) {
-        sys::signal(self.pid(), libc::SIGSTOP).expect("send SIGSTOP");
+        self.signal(libc::SIGSTOP);
         let tasks = format!("/proc/{}/task", self.pid());
         let is_stopped = || {
             let mut tasks = fs::read_dir(&tasks).expect("a running process has threads");
@@ -480,9 +487,14 @@ impl ServerProcess {
         );
     }
 
+    /// Sends a signal to the process.
+    pub fn signal(&self, signal: i32) {
+        sys::signal(self.pid(), signal).expect("send a signal");
+    }
+
     /// Resumes a frozen process.
     pub fn thaw(&self) {
-        sys::signal(self.pid(), libc::SIGCONT).expect("send SIGCONT");
+        self.signal(libc::SIGCONT);
     }
 
     /// Kills and restarts the process with the same directory, address and arguments, plus `extra_args`.
@@ -517,6 +529,10 @@ impl ServerProcess {
         client.timeout(Duration::from_secs(1));
         match client.call(&["PING"]) {
             Ok(Value::Simple(_)) => true,
+            // Such a server may log elsewhere, and its user may not be allowed to run PING.
+            Ok(Value::Error(text)) if !self.builder.has_test_settings => {
+                !text.starts_with(b"LOADING")
+            }
             // NOAUTH takes precedence over LOADING, so only the log shows whether loading has finished.
             Ok(Value::Error(text)) if text.starts_with(b"NOAUTH") => {
                 self.log().contains("Ready to accept connections")
@@ -544,16 +560,6 @@ pub fn resident_bytes(pid: u32) -> Option<u64> {
         .find_map(|line| line.strip_prefix("VmRSS:"))?;
     let kilobytes: u64 = line.split_whitespace().next()?.parse().ok()?;
     Some(kilobytes * 1024)
-}
-
-fn fresh_dir() -> io::Result<PathBuf> {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let number = NEXT.fetch_add(1, Ordering::Relaxed);
-    let dir = build::scratch_dir().join(format!("{}-{number}", std::process::id()));
-    // A process with our id may have been killed before it could clean up.
-    let _ = fs::remove_dir_all(&dir);
-    fs::create_dir_all(&dir)?;
-    Ok(dir)
 }
 
 pub(super) fn find_in_path(name: &str) -> Option<PathBuf> {

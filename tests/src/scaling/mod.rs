@@ -43,11 +43,11 @@ pub use router::Router;
 pub use writers::Writers;
 
 use crate::cluster::Cluster;
+use crate::process::retry;
 
 /// Generous, because tests share the host.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// A poll connects to several nodes, so faster polling would take CPU time from them.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Sleeps between requests, between polls, or until a fault is due.
 pub(crate) fn pause(time: Duration) {
@@ -60,17 +60,8 @@ impl Cluster {
     /// # Panics
     /// On timeout, with the last error and the logs of all nodes.
     #[track_caller]
-    fn retry<T>(&self, mut attempt: impl FnMut() -> Result<T, String>) -> T {
-        let started = Instant::now();
-        loop {
-            match attempt() {
-                Ok(value) => return value,
-                Err(error) if started.elapsed() > TIMEOUT => {
-                    panic!("after {TIMEOUT:?}: {error}\n{}", self.logs())
-                }
-                Err(_) => pause(POLL_INTERVAL),
-            }
-        }
+    fn retry<T>(&self, attempt: impl FnMut() -> Result<T, String>) -> T {
+        retry(attempt).unwrap_or_else(|error| panic!("{error}\n{}", self.logs()))
     }
 
     /// Calls `write` until the running nodes send no MOVED during a call: all writers have then read the new slot owners.

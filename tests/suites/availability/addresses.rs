@@ -9,7 +9,7 @@ use almandine_tests::cluster::{Cluster, Plan};
 use almandine_tests::process::{TestNode, wait_until};
 use almandine_tests::resp::{Client, Value};
 
-use crate::availability::{group_plan, wait_for_reply};
+use crate::availability::group_plan;
 
 #[test]
 fn nodes_announce_and_meet_host_names() {
@@ -19,8 +19,7 @@ fn nodes_announce_and_meet_host_names() {
     let (port, bus_port) = (cluster.port(0), cluster.bus(0).port());
     cluster.call_ok(0, "CLUSTER ADDSLOTSRANGE 0 16383");
     cluster.call_ok(1, &format!("CLUSTER MEET localhost {port} {bus_port}"));
-    wait_for_reply(
-        &cluster,
+    cluster.wait_for_reply(
         1,
         "GET a",
         &Value::Error(format!("MOVED 15495 localhost:{port}").into()),
@@ -59,7 +58,7 @@ fn a_wrong_secret_and_an_unreachable_seed_are_logged_once() {
 #[test]
 fn a_missing_masterauth_is_logged_once() {
     let mut nodes = group_plan(&[]).start(2);
-    wait_for_reply(&nodes, 0, "SET kept 1", &Value::ok());
+    nodes.wait_for_reply(0, "SET kept 1", &Value::ok());
     nodes.call_ok(0, "CONFIG SET requirepass secret");
     nodes.meet(1, 0);
     assert_logged_once(&mut nodes, 1, "check masterauth");

@@ -7,7 +7,7 @@ use almandine_tests::maintenance::replacement;
 use almandine_tests::process::wait_until;
 use almandine_tests::resp::Value;
 
-use crate::availability::{assert_serves, count_members, group, group_plan, wait_for_reply};
+use crate::availability::{assert_serves, count_members, group, group_plan};
 
 #[test]
 fn a_group_survives_the_replacement_of_every_node() {
@@ -59,12 +59,7 @@ fn a_removed_primary_returns_as_a_replica() {
     let id = group.id(former);
     group.kill(former);
     let primary = group.wait_for_primary_except(None);
-    wait_for_reply(
-        &group,
-        primary,
-        &format!("CLUSTER FORGET {id}"),
-        &Value::ok(),
-    );
+    group.wait_for_reply(primary, &format!("CLUSTER FORGET {id}"), &Value::ok());
     assert_eq!(group.members(primary).len(), 3);
     group.start_with_seeds(former);
     group.wait("the former primary to rejoin", |it| {
@@ -126,7 +121,7 @@ fn clusters_that_were_built_shard_by_shard_merge_with_their_data() {
             primary + 1,
             &format!("CLUSTER REPLICATE {}", cluster.id(primary)),
         );
-        wait_for_reply(&cluster, primary, &format!("SET {key} 1"), &Value::ok());
+        cluster.wait_for_reply(primary, &format!("SET {key} 1"), &Value::ok());
     }
     cluster.meet(2, 0);
     cluster.meet(4, 0);
@@ -134,13 +129,12 @@ fn clusters_that_were_built_shard_by_shard_merge_with_their_data() {
         it.slot_count() == 16384 && it.replicas().count() == 3
     });
     for (primary, _, key) in shards {
-        wait_for_reply(
-            &cluster,
+        cluster.wait_for_reply(
             primary,
             &format!("COPY {key} {{{key}}}2 REPLACE"),
             &Value::Integer(1),
         );
-        wait_for_reply(&cluster, primary + 1, "DBSIZE", &Value::Integer(2));
+        cluster.wait_for_reply(primary + 1, "DBSIZE", &Value::Integer(2));
     }
 }
 
@@ -153,7 +147,7 @@ fn a_forgotten_voter_that_returns_votes_again() {
     group.wait("the replica to be marked as failed", |it| {
         count_members(it, primary, " failed") == 1
     });
-    wait_for_reply(&group, primary, &forget, &Value::ok());
+    group.wait_for_reply(primary, &forget, &Value::ok());
     group.start_with_seeds(replica);
     group.wait("three voters", |it| {
         count_members(it, primary, " voter up") == 3

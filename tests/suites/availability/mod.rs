@@ -33,20 +33,15 @@ fn group(plan: Plan, count: usize) -> (Cluster, usize) {
     group.wait("a write", |it| {
         it.try_call(it.wait_for_primary_except(None), "SET kept 1") == Ok(Value::ok())
     });
-    (0..count).for_each(|number| wait_for_reply(&group, number, "GET kept", &Value::bulk("1")));
+    (0..count).for_each(|number| group.wait_for_reply(number, "GET kept", &Value::bulk("1")));
     let primary = group.wait_for_primary_except(None);
     (group, primary)
-}
-
-#[track_caller]
-fn wait_for_reply(nodes: &Cluster, number: usize, line: &str, reply: &Value) {
-    nodes.wait(line, |it| it.try_call(number, line).as_ref() == Ok(reply));
 }
 
 /// Waits until a node accepts writes and has the key `kept`.
 #[track_caller]
 fn assert_serves(nodes: &Cluster, number: usize) {
-    wait_for_reply(nodes, number, "SET kept 1 XX", &Value::ok());
+    nodes.wait_for_reply(number, "SET kept 1 XX", &Value::ok());
 }
 
 /// Sends a command without waiting for its reply.

@@ -5,7 +5,7 @@ use std::fs;
 use almandine_tests::cluster::Cluster;
 use almandine_tests::resp::Value;
 
-use crate::availability::{ENDLESS, assert_serves, group, group_plan, send, wait_for_reply};
+use crate::availability::{ENDLESS, assert_serves, group, group_plan, send};
 use crate::fixture::run;
 
 /// Sends each `almandine cli` command of a runbook to node `number`, with its placeholders filled in. Returns the replies as text.
@@ -91,7 +91,7 @@ fn split_groups_are_reunited() {
     });
     run_runbook("split-groups", &other, primary, &[("ALL_NODES", &seeds)]);
     kept.wait("one group", |it| it.members(0).len() == 4);
-    (0..2).for_each(|number| wait_for_reply(&other, number, "GET kept", &Value::bulk("1")));
+    (0..2).for_each(|number| other.wait_for_reply(number, "GET kept", &Value::bulk("1")));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use almandine_tests::process::wait_for_field;
 use almandine_tests::process::{Directory, Output, TestNode, Tool, wait_until};
 use almandine_tests::resp::{Value, info_field};
 use serde_json::Value as Json;
@@ -103,13 +104,8 @@ fn delete_all(node: &TestNode) {
     call(node, &["EVAL", script, "0"]);
 }
 
-fn await_dropped_history(node: &TestNode) {
-    assert!(wait_until(TIMEOUT, || {
-        let info = call(node, &["INFO", "replication"])
-            .text()
-            .unwrap_or_default();
-        info_field(&info, "repl_backlog_active") == Some("0")
-    }));
+fn wait_for_dropped_history(node: &TestNode) {
+    wait_for_field(&mut node.client(), "repl_backlog_active", "0");
 }
 
 /// Returns a node with 2,000 keys, and a series with one backup of it.
@@ -288,7 +284,7 @@ fn routine_flushes_hold_only_the_last_two_backups_and_any_larger_one() {
 #[test]
 fn a_restart_with_other_keys_and_no_history_continues_the_series() {
     let (mut node, series) = backed_up(&["--repl-backlog-ttl", "1"]);
-    await_dropped_history(&node);
+    wait_for_dropped_history(&node);
     delete_all(&node);
     fill(&node, "next", 2000);
     call(&node, &["SAVE"]);
@@ -398,11 +394,11 @@ fn restarts_of_a_standalone_node_do_not_stop_pruning() {
     series.back_up(port(&node), "--keep 1", 1);
 
     let (mut node, series) = backed_up(&["--repl-backlog-ttl", "1"]);
-    await_dropped_history(&node);
+    wait_for_dropped_history(&node);
     delete_all(&node);
     fill(&node, "next", 2000);
     series.back_up(port(&node), "--keep 1", 1);
-    await_dropped_history(&node);
+    wait_for_dropped_history(&node);
     call(&node, &["SAVE"]);
     node.restart(&[]);
     series.back_up(port(&node), "--keep 1", 1);

@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use almandine_tests::process::wait_for_info;
 use almandine_tests::process::{
     Server, ServerBuilder, ServerProcess, StartError, build, wait_until,
 };
@@ -111,18 +112,6 @@ fn ok(client: &mut Client, line: &str) -> Value {
     let reply = client.line(line).expect("a reply");
     assert!(!matches!(reply, Value::Error(_)), "{line}: {reply:?}");
     reply
-}
-
-/// Waits until INFO persistence contains all of `fields`.
-#[track_caller]
-fn wait_for_info(client: &mut Client, fields: &[&str]) {
-    let reached = wait_until(TIMEOUT, || {
-        let info = ok(client, "INFO persistence")
-            .text()
-            .expect("a string reply");
-        fields.iter().all(|field| info.contains(field))
-    });
-    assert!(reached, "INFO does not contain {fields:?}");
 }
 
 /// Asserts that writes, BGSAVE and BGREWRITEAOF all succeed.

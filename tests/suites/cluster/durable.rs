@@ -34,14 +34,8 @@ fn trio(args: &[&str]) -> Cluster {
 }
 
 #[track_caller]
-fn wait_for(cluster: &Cluster, number: usize, name: &str, expected: &str) {
-    let reached = wait_until(TIMEOUT, || replication(cluster, number, name) == expected);
-    assert!(reached, "{name} is not {expected}\n{}", cluster.logs());
-}
-
-#[track_caller]
 fn wait_for_in_sync(cluster: &Cluster, count: usize) {
-    wait_for(cluster, 0, "insync_replicas", &count.to_string());
+    cluster.wait_for_field(0, "insync_replicas", &count.to_string());
 }
 
 fn pong() -> Value {
@@ -53,7 +47,7 @@ fn dead_replica_leaves_and_rejoins_in_sync_set() {
     let mut cluster = trio(&[]);
     assert_eq!(cluster.call(0, "SET k 1"), Value::ok());
     for number in 0..3 {
-        wait_for(&cluster, number, "ack_mode", "durable");
+        cluster.wait_for_field(number, "ack_mode", "durable");
     }
     assert!(replication(&cluster, 0, "slave0").ends_with(",insync=yes"));
     cluster.kill(2);
@@ -166,13 +160,13 @@ fn takeover_resumes_writes_after_only_replica_dies() {
 fn ack_mode_changes_at_runtime() {
     let cluster = pair(&["--appendonly", "yes"]);
     cluster.wait_until_ok();
-    wait_for(&cluster, 0, "ack_mode", "async");
+    cluster.wait_for_field(0, "ack_mode", "async");
     assert_eq!(cluster.call(0, "CONFIG SET ack-mode durable"), Value::ok());
     wait_for_in_sync(&cluster, 1);
-    wait_for(&cluster, 1, "ack_mode", "durable");
+    cluster.wait_for_field(1, "ack_mode", "durable");
     assert_eq!(cluster.call(0, "SET k 1"), Value::ok());
     assert_eq!(cluster.call(0, "CONFIG SET ack-mode async"), Value::ok());
-    wait_for(&cluster, 1, "ack_mode", "async");
+    cluster.wait_for_field(1, "ack_mode", "async");
     wait_for_in_sync(&cluster, 0);
     assert_eq!(cluster.call(0, "INCR k"), Value::Integer(2));
 }

@@ -56,11 +56,7 @@ pub(crate) fn shard(replicas: usize, args: &[&str]) -> Cluster {
 #[track_caller]
 pub(crate) fn wait_for_links(cluster: &Cluster, replicas: &[usize]) {
     for replica in replicas {
-        let is_up = wait_until(TIMEOUT, || {
-            let info = cluster.call(*replica, "INFO replication").text();
-            info.unwrap_or_default().contains("master_link_status:up")
-        });
-        assert!(is_up, "no link to the primary\n{}", cluster.logs());
+        cluster.wait_for_field(*replica, "master_link_status", "up");
     }
 }
 

@@ -19,11 +19,8 @@ fn field_of(reply: Value, id: &str, name: &str) -> Option<String> {
     entry.skip_while(|it| it != name).nth(1)
 }
 
-fn await_reply(cluster: &Cluster, request: &str, is_expected: impl Fn(Value) -> bool) {
-    cluster.wait(request, |it| {
-        let mut running = it.running().into_iter();
-        running.all(|node| is_expected(it.call(node, request)))
-    });
+fn wait_for_replies(cluster: &Cluster, request: &str, is_expected: impl Fn(Value) -> bool) {
+    cluster.wait_on_all(request, |node| is_expected(cluster.call(node, request)));
 }
 
 #[test]
@@ -31,24 +28,24 @@ fn learners_describe_each_other_as_voters_do() {
     let mut cluster = Plan::new().proxies().start_shards(5, 0);
     let [_, replica] = ["a", "b"].map(|zone| cluster.join(&["--availability-zone", zone]));
     let id = cluster.id(replica);
-    let await_field = |cluster: &Cluster, request, name, value: &str| {
-        await_reply(cluster, request, |reply| {
+    let wait_for_field = |cluster: &Cluster, request, name, value: &str| {
+        wait_for_replies(cluster, request, |reply| {
             field_of(reply, &id, name).as_deref() == Some(value)
         });
     };
     cluster.block_client_port(0, LinkFault::Closed);
     cluster.call_ok(replica, &format!("CLUSTER REPLICATE {}", cluster.id(0)));
-    await_field(&cluster, "CLUSTER SHARDS", "health", "loading");
+    wait_for_field(&cluster, "CLUSTER SHARDS", "health", "loading");
     for node in cluster.running() {
         assert!(!words(cluster.call(node, "CLUSTER SLOTS")).contains(&id));
     }
     cluster.heal();
-    await_field(&cluster, "CLUSTER SHARDS", "health", "online");
-    await_field(&cluster, "CLUSTER SHARDS", "availability-zone", "b");
-    await_field(&cluster, "CLUSTER SLOTS", "availability-zone", "b");
+    wait_for_field(&cluster, "CLUSTER SHARDS", "health", "online");
+    wait_for_field(&cluster, "CLUSTER SHARDS", "availability-zone", "b");
+    wait_for_field(&cluster, "CLUSTER SLOTS", "availability-zone", "b");
     cluster.kill(replica);
-    await_field(&cluster, "CLUSTER SHARDS", "health", "fail");
-    await_reply(&cluster, "CLUSTER NODES", |reply| {
+    wait_for_field(&cluster, "CLUSTER SHARDS", "health", "fail");
+    wait_for_replies(&cluster, "CLUSTER NODES", |reply| {
         let text = reply.text().expect("a text");
         (text.lines()).all(|line| line.starts_with(&id) == line.contains(" disconnected"))
     });
@@ -116,11 +113,11 @@ fn endpoint_reports_no_zone() {
 fn the_dead_replica_of_a_pair_is_not_offered() {
     let mut cluster = crate::cluster::fixture::pair(&[]);
     let id = cluster.id(1);
-    await_reply(&cluster, "CLUSTER SLOTS", |reply| {
+    wait_for_replies(&cluster, "CLUSTER SLOTS", |reply| {
         words(reply).contains(&id)
     });
     cluster.kill(1);
-    await_reply(&cluster, "CLUSTER SLOTS", |reply| {
+    wait_for_replies(&cluster, "CLUSTER SLOTS", |reply| {
         !words(reply).contains(&id)
     });
     let shards = cluster.call(0, "CLUSTER SHARDS");

@@ -114,11 +114,7 @@ fn wait_for_voters(cluster: &Cluster, count: usize) {
             .and_then(Value::elements)
             .map(|voters| voters.len())
     };
-    let reached = wait_until(TIMEOUT, || {
-        let mut numbers = cluster.running().into_iter();
-        numbers.all(|number| voters(number) == Some(count))
-    });
-    assert!(reached, "wrong number of voters\n{}", cluster.logs());
+    cluster.wait_on_all("the voters", |number| voters(number) == Some(count));
 }
 
 /// Writes a key on node 0 and waits for `replicas` acknowledgements. WAIT covers only writes made on the same

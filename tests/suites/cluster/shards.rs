@@ -38,11 +38,10 @@ pub(crate) fn wait_for_rounds(cluster: &Cluster, node: usize) {
     let mut client = cluster.client(node);
     let reads: Vec<String> = (0..20).map(|n| format!("GET key:{n}")).collect();
     let before = info_number(cluster, node, "shards_parallel_commands");
-    let has_run = wait_until(TIMEOUT, || {
+    cluster.wait("a round", |_| {
         reads.iter().for_each(|read| drop(call(&mut client, read)));
         info_number(cluster, node, "shards_parallel_commands") > before
     });
-    assert!(has_run, "no round has run\n{}", cluster.logs());
 }
 
 fn words(line: &str) -> Vec<String> {

@@ -5,11 +5,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use almandine_tests::process::wait;
 use almandine_tests::process::{Directory, TestNode, Tool};
 use almandine_tests::resp::Value;
 
 use crate::command_line::dev::free_ports;
-use crate::command_line::process::{self, Node, TempDir, almandine_in, wait_until};
+use crate::command_line::process::{self, Node, almandine_in};
 
 const SET: &str = "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n";
 const LISTEN: &str = "port 0\nunixsocket node.sock\n";
@@ -28,7 +29,7 @@ fn tree(path: &Path) -> BTreeMap<PathBuf, (u64, SystemTime)> {
 }
 
 #[track_caller]
-fn assert_run(dir: &TempDir, args: &str, code: i32, text: &str) {
+fn assert_run(dir: &Directory, args: &str, code: i32, text: &str) {
     let run = almandine_in(dir, &args.split(' ').collect::<Vec<_>>());
     let output = run.out + &run.err;
     assert!(
@@ -40,7 +41,7 @@ fn assert_run(dir: &TempDir, args: &str, code: i32, text: &str) {
 
 /// Also asserts that no file changes.
 #[track_caller]
-fn assert_check(dir: &TempDir, args: &str, code: i32, text: &str) {
+fn assert_check(dir: &Directory, args: &str, code: i32, text: &str) {
     let before = tree(&dir.path(""));
     assert_run(dir, &format!("check {args}"), code, text);
     assert_eq!(tree(&dir.path("")), before);
@@ -48,7 +49,7 @@ fn assert_check(dir: &TempDir, args: &str, code: i32, text: &str) {
 
 #[test]
 fn rejects_a_configuration_for_the_same_reason_as_startup() {
-    let dir = TempDir::new("check-config");
+    let dir = Directory::new();
     dir.write("users.acl", "user app on +gte\n");
     for (text, startup_code, reason) in [
         ("maxmemry 1gb", 1, "did you mean 'maxmemory'?"),
@@ -71,7 +72,7 @@ fn rejects_a_configuration_for_the_same_reason_as_startup() {
 
 #[test]
 fn checks_every_path_and_creates_nothing() {
-    let dir = TempDir::new("check-paths");
+    let dir = Directory::new();
     dir.write(
         "a.conf",
         "logfile log\npidfile pid\ndaemonize yes\nappendonly yes\nactive-defrag-cycle-min 5\n",
@@ -99,7 +100,7 @@ fn checks_every_path_and_creates_nothing() {
 
 #[test]
 fn judges_an_aof_like_startup_without_repairing_it() {
-    let dir = TempDir::new("check-aof");
+    let dir = Directory::new();
     dir.write("a.conf", &format!("{LISTEN}appendonly yes\n"));
     dir.write("appendonly.aof", &format!("{SET}*3\r\n$3"));
     for args in [".", "appendonly.aof", "a.conf --data"] {
@@ -172,7 +173,7 @@ fn a_corrupt_aof_tail_within_the_limit_is_moved_aside() {
 
 #[test]
 fn reads_the_files_of_a_running_node() {
-    let mut node = Node::start("check-running", "appendonly yes\n", &[], &[], "");
+    let mut node = Node::start("appendonly yes\n", &[], &[], "");
     assert_eq!(node.call("MSET a 1 b 2"), "+OK\r\n");
     assert_eq!(node.call("SAVE"), "+OK\r\n");
     assert_eq!(node.call("SET c 3"), "+OK\r\n");
@@ -180,7 +181,7 @@ fn reads_the_files_of_a_running_node() {
     assert_run(&node.dir, "check appendonlydir", 0, "AOF with 3 keys");
     assert_run(&node.dir, "check .", 0, "snapshot with 2 keys");
     let (dir, mut bytes) = (
-        TempDir::new("check-rdb"),
+        Directory::new(),
         fs::read(node.dir.path("dump.rdb")).unwrap(),
     );
     *bytes.last_mut().unwrap() ^= 1;
@@ -190,7 +191,7 @@ fn reads_the_files_of_a_running_node() {
 
 #[test]
 fn checks_cluster_state_against_the_configuration() {
-    let dir = TempDir::new("check-state");
+    let dir = Directory::new();
     let common = format!(
         "bind 127.0.0.1\nport {}\nlogfile log\ndir {:?}\n",
         free_ports(1),
@@ -199,7 +200,7 @@ fn checks_cluster_state_against_the_configuration() {
     let config = dir.write("group.conf", &format!("{common}replication-group shop\n"));
     dir.write("cluster.conf", &format!("{common}cluster-enabled yes\n"));
     let mut node = process::run(&[], &[&config]);
-    wait_until("the node has stored its state", || {
+    wait("the node has stored its state", || {
         dir.path("nodes.conf").exists()
             && almandine_in(&dir, &["check", "."])
                 .out
@@ -217,7 +218,7 @@ fn checks_cluster_state_against_the_configuration() {
 
 #[test]
 fn checks_the_flags_of_a_node() {
-    let dir = TempDir::new("check-flags");
+    let dir = Directory::new();
     dir.write("node.conf", "maxmemory 1gb\n");
     assert_check(
         &dir,

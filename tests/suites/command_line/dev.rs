@@ -8,9 +8,11 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
+use almandine_tests::process::Directory;
+use almandine_tests::process::wait;
 use almandine_tests::resp::{Client, Value};
 
-use crate::command_line::process::{TempDir, almandine, almandine_in, wait_until};
+use crate::command_line::process::{almandine, almandine_in};
 
 /// A running `almandine dev` process.
 struct Dev {
@@ -39,7 +41,7 @@ pub(crate) fn free_ports(count: u16) -> u16 {
 }
 
 impl Dev {
-    fn start(dir: &TempDir, args: &[&str], nodes: u16) -> Dev {
+    fn start(dir: &Directory, args: &[&str], nodes: u16) -> Dev {
         // Each node also has an HTTP port, and the witness has two ports.
         let port = free_ports(2 * nodes + 2);
         let mut child = Command::new(almandine_tests::process::build::almandine())
@@ -106,7 +108,7 @@ impl Dev {
         let status = Command::new("sh").args(["-c", &kill]).status().unwrap();
         assert!(status.success());
         assert_eq!(self.child.wait().unwrap().code(), Some(0));
-        wait_until("the nodes have exited", || {
+        wait("the nodes have exited", || {
             TcpStream::connect(("127.0.0.1", self.port)).is_err()
         });
     }
@@ -122,7 +124,7 @@ impl Drop for Dev {
 
 #[test]
 fn group_accepts_writes_and_keeps_files() {
-    let dir = TempDir::new("dev");
+    let dir = Directory::new();
     let dev = Dev::start(&dir, &[], 3);
     assert!(
         dev.output[0].contains("'mymaster' (1 primary, 2 replicas, 1 witness) is ready"),
@@ -141,7 +143,7 @@ fn group_accepts_writes_and_keeps_files() {
 
 #[test]
 fn cluster_accepts_writes() {
-    let dir = TempDir::new("dev-cluster");
+    let dir = Directory::new();
     let dev = Dev::start(&dir, &["--cluster"], 6);
     let reply = dev.connect("url").line("MSET a 1 b 2 c 3");
     assert_eq!(reply.unwrap(), Value::ok());
@@ -157,9 +159,9 @@ fn rejects_invalid_flags() {
 
 #[test]
 fn shows_a_failover_and_an_exit() {
-    let dir = TempDir::new("dev-failover");
+    let dir = Directory::new();
     let dev = Dev::start(&dir, &[], 3);
-    wait_until("the failover is accepted", || {
+    wait("the failover is accepted", || {
         dev.connect("primary").line("FAILOVER").unwrap() == Value::ok()
     });
     dev.expect_events(&["is now primary (in place of port", "replicates from port"]);
@@ -170,7 +172,7 @@ fn shows_a_failover_and_an_exit() {
 
 #[test]
 fn a_client_of_the_url_outlives_the_suggested_kill() {
-    let dir = TempDir::new("dev-url");
+    let dir = Directory::new();
     let dev = Dev::start(&dir, &[], 3);
     let mut client = dev.connect("url");
     assert_eq!(client.line("INCR visits").unwrap(), Value::Integer(1));
@@ -182,12 +184,12 @@ fn a_client_of_the_url_outlives_the_suggested_kill() {
 
 #[test]
 fn reports_a_taken_client_http_or_bus_port() {
-    let dir = TempDir::new("dev-taken");
+    let dir = Directory::new();
     for offset in [1, 3, 7, 10_002] {
         let first = free_ports(8);
         let mut listener = None;
         // A child that another test is spawning may briefly hold a copy of the socket that probed this port.
-        wait_until("the port is bound", || {
+        wait("the port is bound", || {
             listener = TcpListener::bind(("127.0.0.1", first + offset)).ok();
             listener.is_some()
         });

@@ -4,17 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
+use almandine_tests::process::Directory;
 use almandine_tests::process::{Server, ServerBuilder, Tool};
 
-use super::process::{Node, TempDir, almandine_in};
+use super::process::{Node, almandine_in};
 
 /// Starts one node with `lines` as its file, and one with them as flags.
 fn start_both(lines: &str) -> [Node; 2] {
     let flags = Vec::from_iter(lines.lines().map(|line| format!("--{line}")));
     let flags = Vec::from_iter(flags.iter().map(String::as_str));
     [
-        Node::start("file", lines, &[], &[], ""),
-        Node::start("flags", "", &[], &flags, ""),
+        Node::start(lines, &[], &[], ""),
+        Node::start("", &[], &flags, ""),
     ]
 }
 
@@ -76,13 +77,7 @@ fn time_series_module_arguments_and_acl_category_apply() {
 #[test]
 #[ignore = "needs root"]
 fn unix_socket_belongs_to_unixsocketgroup() {
-    let node = Node::start(
-        "group",
-        "unixsocketgroup daemon\nunixsocketperm 770\n",
-        &[],
-        &[],
-        "",
-    );
+    let node = Node::start("unixsocketgroup daemon\nunixsocketperm 770\n", &[], &[], "");
     let socket = node.dir.path("node.sock");
     assert_eq!(socket.metadata().unwrap().mode() & 0o777, 0o770);
     let stat = Tool::named("stat").args(["-c", "%G"]).args([socket]);
@@ -96,7 +91,7 @@ fn unknown_unixsocketgroup_prevents_startup() {
         "--unixsocket s",
         "--unixsocketgroup no-such-group",
     ];
-    let run = almandine_in(&TempDir::new("group"), &args);
+    let run = almandine_in(&Directory::new(), &args);
     assert!(
         run.code == 3 && run.err.contains("Unix socket"),
         "{}",

@@ -5,11 +5,13 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::command_line::process::{TempDir, almandine, almandine_with, wait_until};
+use crate::command_line::process::{almandine, almandine_with};
+use almandine_tests::process::Directory;
+use almandine_tests::process::wait;
 
 #[test]
 fn all_scenarios_pass_and_clean_up() {
-    let dir = TempDir::new("drill");
+    let dir = Directory::new();
     let temporary = dir.path("");
     let environment = [("TMPDIR", temporary.to_str().unwrap())];
     let run = almandine_with(&environment, &["drill", "--rounds", "1", "--seed", "7"], "");
@@ -76,7 +78,7 @@ fn the_endpoint_hides_every_event() {
 
 #[test]
 fn supports_witness_and_keep_flags() {
-    let dir = TempDir::new("drill-witness");
+    let dir = Directory::new();
     let temporary = dir.path("");
     let environment = [("TMPDIR", temporary.to_str().unwrap())];
     let args = [
@@ -119,12 +121,12 @@ fn rejects_invalid_flags() {
 /// A running drill that has reached its first kill.
 struct Drill {
     child: Child,
-    dir: TempDir,
+    dir: Directory,
 }
 
 impl Drill {
-    fn start(name: &str) -> Drill {
-        let dir = TempDir::new(name);
+    fn start() -> Drill {
+        let dir = Directory::new();
         let mut child = Command::new(almandine_tests::process::build::almandine())
             .args(["drill", "--scenario", "reverse", "--rounds", "1000"])
             .env("TMPDIR", dir.path(""))
@@ -164,8 +166,8 @@ impl Drop for Drill {
 
 #[test]
 fn sigint_stops_nodes_and_removes_files() {
-    let mut drill = Drill::start("drill-interrupted");
-    wait_until("nodes run", || drill.nodes() > 0);
+    let mut drill = Drill::start();
+    wait("nodes run", || drill.nodes() > 0);
     drill.signal("INT");
     assert_eq!(drill.child.wait().unwrap().code(), Some(130));
     assert_eq!(drill.nodes(), 0);
@@ -175,8 +177,8 @@ fn sigint_stops_nodes_and_removes_files() {
 
 #[test]
 fn nodes_exit_when_drill_is_killed() {
-    let drill = Drill::start("drill-killed");
-    wait_until("nodes run", || drill.nodes() > 0);
+    let drill = Drill::start();
+    wait("nodes run", || drill.nodes() > 0);
     drill.signal("KILL");
-    wait_until("the nodes have exited", || drill.nodes() == 0);
+    wait("the nodes have exited", || drill.nodes() == 0);
 }

@@ -2,10 +2,11 @@
 
 use std::fs;
 
-use super::process::{self, Node, TempDir, almandine_in};
+use super::process::{self, Node, almandine_in};
+use almandine_tests::process::Directory;
 
 /// Returns the exit code and the output of a check in `dir`.
-fn check(dir: &TempDir, flags: &str) -> (i32, String) {
+fn check(dir: &Directory, flags: &str) -> (i32, String) {
     let run = almandine_in(
         dir,
         &Vec::from_iter(flags.split(' ').chain(["--check-config"])),
@@ -33,7 +34,7 @@ fn garnet_flags_map_to_parameters() {
         "--aof-commit-wait",
         "-q",
     ];
-    let mut node = Node::start("garnet", "", &[], &args, "");
+    let mut node = Node::start("", &[], &args, "");
     assert_eq!(node.call("AUTH pw"), "+OK\r\n");
     assert_eq!(node.get("maxmemory"), "67108864");
     assert_eq!(node.get("databases"), "3");
@@ -45,7 +46,7 @@ fn garnet_flags_map_to_parameters() {
 #[test]
 fn refuses_to_start_empty_on_garnet_data() {
     for (parent, file) in [("Store/checkpoints", "info.dat.0"), ("AOF", "aof.log.0")] {
-        let dir = TempDir::new("garnet-data");
+        let dir = Directory::new();
         fs::create_dir_all(dir.path(parent)).unwrap();
         dir.write(&format!("{parent}/{file}"), "data");
         let args = [
@@ -67,7 +68,7 @@ fn refuses_to_start_empty_on_garnet_data() {
 
 #[test]
 fn loads_its_snapshot_next_to_garnet_data() {
-    let mut node = Node::start("garnet-imported", "", &[], &[], "");
+    let mut node = Node::start("", &[], &[], "");
     assert_eq!(node.call("SET k v"), "+OK\r\n");
     fs::create_dir_all(node.dir.path("Store/checkpoints")).unwrap();
     assert_eq!(Node::restart(node).call("DBSIZE"), ":1\r\n");
@@ -75,7 +76,7 @@ fn loads_its_snapshot_next_to_garnet_data() {
 
 #[test]
 fn garnet_data_in_the_log_directory_is_refused_unless_the_node_has_its_own() {
-    let dir = TempDir::new("logdir");
+    let dir = Directory::new();
     fs::create_dir_all(dir.path("volume/Store/checkpoints")).unwrap();
     dir.write(
         "garnet.conf",
@@ -99,7 +100,7 @@ fn garnet_data_in_the_log_directory_is_refused_unless_the_node_has_its_own() {
 
 #[test]
 fn a_flag_with_another_meaning_warns_until_the_named_one_is_added() {
-    let dir = TempDir::new("meanings");
+    let dir = Directory::new();
     dir.write("users", "user app on");
     for (flags, remedy, value) in [
         (
@@ -134,11 +135,11 @@ fn a_null_device_stores_nothing_unless_there_are_files_to_keep() {
         ("--aof --device-type Null", false),
         ("--aof --aof-null-device --checkpoint-freq 30", true),
     ] {
-        let mut node = Node::start("null", "", &[], &Vec::from_iter(flags.split(' ')), "");
+        let mut node = Node::start("", &[], &Vec::from_iter(flags.split(' ')), "");
         assert_eq!(node.get("appendonly"), "no", "{flags}");
         assert_eq!(node.get("save").is_empty(), !has_snapshots, "{flags}");
     }
-    let dir = TempDir::new("null-with-files");
+    let dir = Directory::new();
     fs::create_dir(dir.path("appendonlydir")).unwrap();
     let (code, output) = check(&dir, "--aof --aof-null-device");
     assert!(
@@ -150,7 +151,7 @@ fn a_null_device_stores_nothing_unless_there_are_files_to_keep() {
 #[test]
 fn the_tuning_flags_of_garnet_1_are_accepted() {
     let flags = "--obj-heap-memory 1g --obj-log-memory 32m --obj-index 16m --fast-commit";
-    let (code, output) = check(&TempDir::new("version-1"), flags);
+    let (code, output) = check(&Directory::new(), flags);
     assert_eq!(
         (code, output.matches("has no effect").count()),
         (0, 4),
@@ -160,12 +161,12 @@ fn the_tuning_flags_of_garnet_1_are_accepted() {
 
 #[test]
 fn the_command_lines_of_garnet_s_guides_start() {
-    let dir = TempDir::new("guides");
+    let dir = Directory::new();
     let flags = format!(
         "--checkpointdir {} -i 64m -p 4k --bind 127.0.0.1,127.0.0.2 --checkpoint-freq 30 --tls false --aof-commit-freq -1",
         dir.path("a/b").display()
     );
-    let mut node = Node::start("guides", "", &[], &Vec::from_iter(flags.split(' ')), "");
+    let mut node = Node::start("", &[], &Vec::from_iter(flags.split(' ')), "");
     assert!(node.get("dir").ends_with("a/b"));
     assert_eq!(node.get("bind"), "127.0.0.1 127.0.0.2");
     assert_eq!(node.get("save"), "30 1");
@@ -177,7 +178,7 @@ fn garnet_conf_has_garnet_s_meanings_and_flags_override_it() {
         { "LogMemorySize": "256m", "IndexMemorySize": "16m", "LogDir": null, "ClusterTimeout": 60, "SlowLogThreshold": 0,
           "AuthenticationMode": "Password", "Password": "pw", "MaxDatabases": 3, "EnableAOF": true, /* unused */
           "EnableDebugCommand": "No", "ProtectedMode": "True", "LuaAllowedFunctions": [], "runtimeLogger": {}, }"#;
-    let mut node = Node::start("garnet-conf", file, &[], &["--max-databases", "4"], "");
+    let mut node = Node::start(file, &[], &["--max-databases", "4"], "");
     assert_eq!(node.call("AUTH pw"), "+OK\r\n");
     for (name, value) in [
         ("maxmemory", "268435456"),
@@ -199,7 +200,7 @@ fn garnet_conf_has_garnet_s_meanings_and_flags_override_it() {
 
 #[test]
 fn garnet_conf_is_refused_if_it_is_invalid_or_asks_for_missing_protection() {
-    let dir = TempDir::new("refused");
+    let dir = Directory::new();
     for (file, reason) in [
         (r#"{"EnableTLS": true}"#, "EnableTLS in conf"),
         (r#"{"AuthenticationMode": "Aad"}"#, "'aad'"),
@@ -218,13 +219,13 @@ fn garnet_conf_is_refused_if_it_is_invalid_or_asks_for_missing_protection() {
 
 #[test]
 fn only_auth_acl_gives_all_keys_to_a_user_without_key_rules() {
-    let dir = TempDir::new("acl");
+    let dir = Directory::new();
     for mode in ["ACL", "NoAuth"] {
         let file = dir.write(
             "users",
             "user app on +@all\nuser some on ~a +@all\nuser none on resetkeys +@all\n",
         );
-        let mut node = Node::start("acl", "", &[], &["--auth", mode, "--acl-file", &file], "");
+        let mut node = Node::start("", &[], &["--auth", mode, "--acl-file", &file], "");
         for step in [
             "ACL SETUSER later on +@all",
             "ACL SETUSER none +get",
@@ -256,13 +257,7 @@ fn garnet_s_settings_do_not_undo_protection_from_the_environment() {
         ("ALMANDINE_REQUIREPASS", "pw"),
         ("ALMANDINE_CLUSTER_SECRET", "secret"),
     ];
-    let mut node = Node::start(
-        "protection",
-        file,
-        &environment,
-        &["--cluster-password", ""],
-        "",
-    );
+    let mut node = Node::start(file, &environment, &["--cluster-password", ""], "");
     assert_eq!(node.call("AUTH pw"), "+OK\r\n");
     assert_eq!(node.get("protected-mode"), "yes");
     assert_ne!(node.get("cluster-secret"), "");

@@ -3,7 +3,8 @@
 use std::os::unix::net::UnixDatagram;
 use std::{fs, iter};
 
-use super::process::{Node, wait_until};
+use super::process::Node;
+use almandine_tests::process::wait;
 
 const SYSLOG: &str =
     "syslog-enabled yes\nsyslog-socket syslog.sock\nsyslog-ident cache\nsyslog-facility local3\n";
@@ -26,7 +27,7 @@ fn change_parameter(node: &mut Node, value: u32) {
 fn wait_for_message(node: &mut Node, socket: &UnixDatagram, priority: u8, text: &str) {
     let header = format!("<{priority}>cache[{}]: ", node.pid());
     let (mut buffer, mut round) = ([0; 4096], 0);
-    wait_until(text, || {
+    wait(text, || {
         round += 1;
         change_parameter(node, round);
         iter::from_fn(|| {
@@ -39,7 +40,7 @@ fn wait_for_message(node: &mut Node, socket: &UnixDatagram, priority: u8, text: 
 
 #[test]
 fn syslog_daemon_may_start_late_and_restart() {
-    let mut node = Node::start("syslog", SYSLOG, &[], &[], "");
+    let mut node = Node::start(SYSLOG, &[], &[], "");
     assert!(node.log().contains("Cannot reach syslog at syslog.sock"));
     for (priority, text) in [(156, "Dropped messages"), (157, "list-compress-depth")] {
         let socket = listen(&node);
@@ -50,7 +51,7 @@ fn syslog_daemon_may_start_late_and_restart() {
 
 #[test]
 fn full_syslog_socket_does_not_stall_the_node() {
-    let mut node = Node::start("stalled", SYSLOG, &[], &[], "");
+    let mut node = Node::start(SYSLOG, &[], &[], "");
     let socket = listen(&node);
     wait_for_message(&mut node, &socket, 156, "Dropped messages");
     let fill = || {
@@ -59,23 +60,17 @@ fn full_syslog_socket_does_not_stall_the_node() {
         iter::from_fn(|| sender.send_to(b"x", node.dir.path("syslog.sock")).ok()).count()
     };
     // One sender's buffer may be smaller than the queue.
-    wait_until("the queue is full", || fill() == 0);
+    wait("the queue is full", || fill() == 0);
     for name in ["lfu-log-factor", "lfu-decay-time"] {
         assert_eq!(node.call(&format!("CONFIG SET {name} 7")), "+OK\r\n");
-        wait_until("the main log continues", || node.log().contains(name));
+        wait("the main log continues", || node.log().contains(name));
     }
     wait_for_message(&mut node, &socket, 156, "Dropped messages");
 }
 
 #[test]
 fn logfmt_quotes_values() {
-    let node = Node::start(
-        "logfmt",
-        "log-format logfmt\n",
-        &[("ALMANDINE_A\"\nB", "1")],
-        &[],
-        "",
-    );
+    let node = Node::start("log-format logfmt\n", &[("ALMANDINE_A\"\nB", "1")], &[], "");
     let log = node.log();
     assert!(log.starts_with("timestamp="), "{log}");
     assert!(

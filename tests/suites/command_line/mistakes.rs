@@ -1,10 +1,11 @@
 //! The advice after a common mistake on the command line of a node.
 
-use super::process::{TempDir, almandine_in};
+use super::process::almandine_in;
+use almandine_tests::process::Directory;
 
 #[test]
 fn a_mistaken_command_line_names_the_right_form() {
-    let dir = TempDir::new("mistakes");
+    let dir = Directory::new();
     dir.write("a.conf", "");
     for (line, advice) in [
         ("-p 7000", "write --port 7000"),
@@ -43,7 +44,7 @@ fn a_mistaken_command_line_names_the_right_form() {
 
 #[test]
 fn a_value_in_the_wrong_unit_causes_a_warning() {
-    let dir = TempDir::new("units");
+    let dir = Directory::new();
     for (flag, warning) in [
         ("--maxmemory 512", Some("'maxmemory' is only 512 bytes")),
         ("--repl-backlog-size 64", Some("is only 64 bytes")),

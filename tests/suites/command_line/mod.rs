@@ -15,7 +15,9 @@ mod supervisors;
 
 use std::fs;
 
-use self::process::{Node, TempDir, almandine, wait_until};
+use self::process::{Node, almandine};
+use almandine_tests::process::Directory;
+use almandine_tests::process::wait;
 
 #[test]
 fn prints_version_and_help() {
@@ -99,7 +101,7 @@ fn invalid_flag_exits_with_2() {
 
 #[test]
 fn invalid_config_file_exits_with_1() {
-    let dir = TempDir::new("wrong");
+    let dir = Directory::new();
     for (text, line, reason) in [
         ("port x\n", 1, "argument couldn't be parsed into an integer"),
         (
@@ -173,7 +175,7 @@ fn invalid_env_var_exits_with_1() {
 
 #[test]
 fn unrelated_env_var_is_only_a_warning() {
-    let node = Node::start("unrelated", "", &[("ALMANDINE_VERSION", "it's 1")], &[], "");
+    let node = Node::start("", &[("ALMANDINE_VERSION", "it's 1")], &[], "");
     assert!(
         node.log().contains("Ignoring ALMANDINE_VERSION"),
         "{}",
@@ -186,7 +188,6 @@ fn flags_override_env_and_env_overrides_file() {
     let file = "hz 20\ntimeout 21\nmaxmemory 22mb\nsave 60 1\nactive-defrag-cycle-min 5\n";
     let environment = [("ALMANDINE_HZ", "30"), ("ALMANDINE_TIMEOUT", "31")];
     let mut node = Node::start(
-        "layers",
         file,
         &environment,
         &["--hz", "40", "--bind", "127.0.0.1", "-::1"],
@@ -208,7 +209,6 @@ fn flags_override_env_and_env_overrides_file() {
 #[test]
 fn dash_reads_config_from_stdin() {
     let mut node = Node::start(
-        "stdin",
         "hz 20\ntimeout 300\n",
         &[],
         &["-"],
@@ -223,7 +223,7 @@ fn dash_reads_config_from_stdin() {
 #[test]
 fn rewrite_updates_only_changed_lines() {
     let file = "# mine\nmaxmemory   1gb\nhz 20\n# end\n";
-    let mut node = Node::start("rewrite", file, &[], &["--timeout", "900"], "");
+    let mut node = Node::start(file, &[], &["--timeout", "900"], "");
     assert_eq!(node.call("CONFIG SET hz 33"), "+OK\r\n");
     assert_eq!(node.call("CONFIG REWRITE"), "+OK\r\n");
     let text = fs::read_to_string(node.dir.path("node.conf")).unwrap();
@@ -242,7 +242,7 @@ fn rewrite_updates_only_changed_lines() {
 #[test]
 fn full_rewrite_round_trips() {
     let file = "enable-debug-command yes\nhz 20\n";
-    let mut node = Node::start("all", file, &[], &["--timeout", "900"], "");
+    let mut node = Node::start(file, &[], &["--timeout", "900"], "");
     assert_eq!(node.call("DEBUG CONFIG-REWRITE-FORCE-ALL"), "+OK\r\n");
     let before = node.call("CONFIG GET *");
     let text = fs::read_to_string(node.dir.path("node.conf")).unwrap();
@@ -253,12 +253,12 @@ fn full_rewrite_round_trips() {
 
 #[test]
 fn signal_shuts_down_cleanly() {
-    for signal in ["TERM", "INT"] {
-        let mut node = Node::start("signal", "pidfile node.pid\n", &[], &[], "");
+    for signal in [libc::SIGTERM, libc::SIGINT] {
+        let mut node = Node::start("pidfile node.pid\n", &[], &[], "");
         let pid = fs::read_to_string(node.dir.path("node.pid")).unwrap();
         assert_eq!(pid.trim(), node.pid().to_string());
         node.signal(signal);
-        assert_eq!(node.wait(), Some(0), "{signal}");
+        assert_eq!(node.exit_code(), Some(0), "{signal}");
         assert!(!node.dir.path("node.pid").exists(), "{signal}");
         assert!(node.log().contains("bye bye"), "{signal}");
     }
@@ -301,7 +301,7 @@ zset-max-ziplist-value 64
 
 #[test]
 fn accepts_upstream_test_suite_config() {
-    let mut node = Node::start("suite", SUITE, &[], &["--loglevel", "debug"], "");
+    let mut node = Node::start(SUITE, &[], &["--loglevel", "debug"], "");
     for (name, value) in [
         ("notify-keyspace-events", "AKE"),
         ("save", "900 1"),
@@ -315,16 +315,16 @@ fn accepts_upstream_test_suite_config() {
         assert_eq!(node.get(name), value, "{name}");
     }
     assert_eq!(node.call("DEBUG SLEEP 0"), "+OK\r\n");
-    node.signal("TERM");
-    assert_eq!(node.wait(), Some(0));
+    node.signal(libc::SIGTERM);
+    assert_eq!(node.exit_code(), Some(0));
 }
 
 #[test]
 fn restarts_in_same_directory_after_kill() {
     let file = "pidfile node.pid\nhz 33\n";
-    let node = Node::start("killed", file, &[], &[], "");
+    let node = Node::start(file, &[], &[], "");
     let old = node.pid();
-    let mut restarted = Node::restart_after(node, "KILL", None);
+    let mut restarted = Node::restart_after(node, libc::SIGKILL, None);
     assert_ne!(restarted.pid(), old);
     assert_eq!(restarted.get("hz"), "33");
     let pid = fs::read_to_string(restarted.dir.path("node.pid")).unwrap();
@@ -335,7 +335,7 @@ fn restarts_in_same_directory_after_kill() {
 fn reports_bind_failure_on_stderr_and_in_log() {
     let taken = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
-    let dir = TempDir::new("busy");
+    let dir = Directory::new();
     let pid_file = dir.path("node.pid");
     let run = almandine(&[
         "--port",
@@ -363,9 +363,9 @@ fn reports_bind_failure_on_stderr_and_in_log() {
 #[test]
 fn logs_panics() {
     let file = "logfile node.log\nenable-debug-command yes\n";
-    let mut node = Node::start("panic", file, &[], &[], "");
+    let mut node = Node::start(file, &[], &[], "");
     node.send("DEBUG PANIC");
-    assert_eq!(node.wait(), Some(1));
+    assert_eq!(node.exit_code(), Some(1));
     let log = fs::read_to_string(node.dir.path("node.log")).unwrap();
     let lines: Vec<&str> = log.lines().filter(|line| line.contains("ERROR")).collect();
     assert!(
@@ -376,53 +376,53 @@ fn logs_panics() {
 
 #[test]
 fn sighup_reopens_log() {
-    let mut node = Node::start("hangup", "logfile node.log\n", &[], &[], "");
+    let mut node = Node::start("logfile node.log\n", &[], &[], "");
     let (log, old) = (node.dir.path("node.log"), node.dir.path("node.log.1"));
-    wait_until("the node logs that it is ready", || {
+    wait("the node logs that it is ready", || {
         fs::read_to_string(&log)
             .unwrap()
             .contains("Ready to accept connections")
     });
     fs::rename(&log, &old).unwrap();
-    node.signal("HUP");
-    wait_until("the log is reopened", || log.exists());
+    node.signal(libc::SIGHUP);
+    wait("the log is reopened", || log.exists());
     assert_eq!(node.call("CONFIG SET timeout 500"), "+OK\r\n");
-    wait_until("the new log is written", || {
+    wait("the new log is written", || {
         fs::read_to_string(&log).unwrap().contains("timeout")
     });
 }
 
 #[test]
 fn log_level_changes_at_runtime() {
-    let mut node = Node::start("level", "logfile node.log\nlog-format json\n", &[], &[], "");
+    let mut node = Node::start("logfile node.log\nlog-format json\n", &[], &[], "");
     let log = node.dir.path("node.log");
     let read = || fs::read_to_string(&log).unwrap();
     assert_eq!(node.call("CONFIG SET timeout 500"), "+OK\r\n");
-    wait_until("the change is logged", || read().contains("timeout"));
+    wait("the change is logged", || read().contains("timeout"));
     assert!(
         read()
             .lines()
             .all(|line| line.starts_with("{\"timestamp\":\"") && line.ends_with('}'))
     );
     assert_eq!(node.call("CONFIG SET loglevel warning"), "+OK\r\n");
-    wait_until("the level change is logged", || read().contains("loglevel"));
+    wait("the level change is logged", || read().contains("loglevel"));
     let before = read();
     // The first change logs below the level and the second above it. Once the second appears, the first must have been
     // filtered out.
     assert_eq!(node.call("CONFIG SET timeout 600"), "+OK\r\n");
     assert_eq!(node.call("CONFIG SET active-defrag-cycle-min 5"), "+OK\r\n");
-    wait_until("the warning is logged", || read().contains("no effect"));
+    wait("the warning is logged", || read().contains("no effect"));
     assert!(!read()[before.len()..].contains("timeout"), "{}", read());
 }
 
 #[test]
 fn protected_parameters_need_permission() {
-    let mut node = Node::start("protected", "", &[], &[], "");
+    let mut node = Node::start("", &[], &[], "");
     assert!(
         node.call("CONFIG SET dir /")
             .contains("can't set protected config")
     );
-    let mut node = Node::start("allowed", "enable-protected-configs local\n", &[], &[], "");
+    let mut node = Node::start("enable-protected-configs local\n", &[], &[], "");
     assert!(
         node.call("CONFIG SET dir /nonexistent")
             .contains("No such file or directory")
@@ -433,7 +433,7 @@ fn protected_parameters_need_permission() {
 
 #[test]
 fn config_set_accepts_config_get_output() {
-    let mut node = Node::start("roundtrip", "", &[], &[], "");
+    let mut node = Node::start("", &[], &[], "");
     let all = node.call("CONFIG GET *");
     let words: Vec<&str> = all.split("\r\n").collect();
     // The reply is `*n` followed by alternating `$length` and value lines.

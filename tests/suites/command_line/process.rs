@@ -1,17 +1,15 @@
-//! Runs the binary in tests. Each node listens on a Unix socket in a separate directory to avoid port conflicts.
+//! Runs the binary with only the flags, files and variables that a test names.
 
-use std::fs;
 use std::io::{Read, Write};
+use std::ops::Deref;
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
 use std::time::Duration;
 
-use almandine_probe::{NodeProcess, wait_for};
+use almandine_probe::NodeProcess;
+use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, wait_with};
 
-/// Timeout for every wait, generous enough for a busy host.
+/// Timeout for a reply, generous enough for a busy host.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Exit code and output of a finished process.
@@ -37,8 +35,14 @@ pub(crate) fn almandine_with(
 }
 
 /// Runs the binary to completion with `dir` as its working directory.
-pub(crate) fn almandine_in(dir: &TempDir, args: &[&str]) -> RunOutput {
-    decode(command().args(args).current_dir(&dir.0).output().unwrap())
+pub(crate) fn almandine_in(dir: &Directory, args: &[&str]) -> RunOutput {
+    decode(
+        command()
+            .args(args)
+            .current_dir(dir.path(""))
+            .output()
+            .unwrap(),
+    )
 }
 
 fn decode(output: Output) -> RunOutput {
@@ -73,104 +77,73 @@ fn spawn(environment: &[(&str, &str)], args: &[&str], input: &str, out: Stdio) -
     child
 }
 
-/// A temporary directory, removed on drop.
-pub(crate) struct TempDir(PathBuf);
-
-impl TempDir {
-    pub(crate) fn new(name: &str) -> Self {
-        static COUNT: AtomicUsize = AtomicUsize::new(0);
-        let number = COUNT.fetch_add(1, Ordering::Relaxed);
-        let name = format!("almandine-{}-{number}-{name}", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        fs::create_dir_all(&path).unwrap();
-        TempDir(path)
-    }
-
-    pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.0.join(name)
-    }
-
-    pub(crate) fn write(&self, name: &str, text: &str) -> String {
-        let path = self.path(name);
-        fs::write(&path, text).unwrap();
-        path.to_str().unwrap().to_owned()
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        // Cleanup is best effort.
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
-
-/// Polls until `condition` holds. Panics on timeout.
-pub(crate) fn wait_until(description: &str, condition: impl FnMut() -> bool) {
-    let holds = almandine_probe::wait_until(TIMEOUT, condition);
-    assert!(holds, "timed out waiting until {description}");
-}
-
-/// A running node.
+/// A node that has only the parameters of its test, and a connection to its Unix socket that returns raw replies.
 pub(crate) struct Node {
-    child: NodeProcess,
+    process: ServerProcess,
     stream: UnixStream,
-    pub(crate) dir: TempDir,
+    pub(crate) dir: Directory,
+}
+
+impl Deref for Node {
+    type Target = ServerProcess;
+
+    fn deref(&self) -> &ServerProcess {
+        &self.process
+    }
 }
 
 impl Node {
     /// Starts a node in a new directory with `file` as its `node.conf`, and waits until it replies.
     pub(crate) fn start(
-        name: &str,
         file: &str,
         environment: &[(&str, &str)],
         args: &[&str],
         input: &str,
     ) -> Self {
-        let dir = TempDir::new(name);
+        let dir = Directory::new();
         dir.write("node.conf", file);
-        Node::start_in(dir, environment, args, input)
+        Node::run(
+            Node::builder(&dir)
+                .environment(environment)
+                .args(args)
+                .input(input),
+            dir,
+        )
     }
 
     /// Stops the node with SIGTERM and restarts it from the same config file.
     pub(crate) fn restart(node: Node) -> Node {
-        Node::restart_after(node, "TERM", Some(0))
+        Node::restart_after(node, libc::SIGTERM, Some(0))
     }
 
-    /// Stops the node with `signal`, checks its exit code and restarts it.
-    pub(crate) fn restart_after(mut node: Node, signal: &str, code: Option<i32>) -> Node {
+    /// Stops the node with `signal`, checks its exit code and restarts it without the test's arguments.
+    pub(crate) fn restart_after(mut node: Node, signal: i32, code: Option<i32>) -> Node {
         node.signal(signal);
-        assert_eq!(node.wait(), code, "{signal}");
-        let dir = std::mem::replace(&mut node.dir, TempDir::new("moved"));
-        Node::start_in(dir, &[], &[], "")
+        assert_eq!(node.exit_code(), code, "signal {signal}");
+        Node::run(
+            Node::builder(&node.dir).port(node.address().port()),
+            node.dir,
+        )
     }
 
-    fn start_in(dir: TempDir, environment: &[(&str, &str)], args: &[&str], input: &str) -> Self {
-        let file = dir.path("node.conf").to_str().unwrap().to_owned();
-        let (directory, socket) = (dir.0.to_str().unwrap(), dir.path("node.sock"));
-        let fixed = [
-            &file,
-            "--port",
-            "0",
-            "--unixsocket",
-            socket.to_str().unwrap(),
-            "--dir",
-            directory,
-        ];
-        let log = fs::File::create(dir.path("out")).unwrap();
-        let child = spawn(environment, &[&fixed, args].concat(), input, log.into());
-        let mut child = NodeProcess(child);
-        let stream = child.wait_for(TIMEOUT, || UnixStream::connect(&socket).ok());
-        let stream = stream.unwrap_or_else(|status| {
-            child.kill();
-            let reason = child.0.stderr.take().map(std::io::read_to_string);
-            panic!("node did not start listening: {status:?}: {reason:?}")
-        });
+    fn builder(dir: &Directory) -> ServerBuilder {
+        ServerBuilder::new(Server::Almandine)
+            .without_test_settings()
+            .dir(dir)
+            .config_file(dir.path("node.conf"))
+            .args(["--unixsocket"])
+            .args([dir.path("node.sock")])
+    }
+
+    fn run(builder: ServerBuilder, dir: Directory) -> Self {
+        let process = builder.run().unwrap_or_else(|error| panic!("{error}"));
+        let stream = UnixStream::connect(dir.path("node.sock")).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        let mut node = Node { child, stream, dir };
-        // The socket accepts connections before the node serves them.
-        node.stream.write_all(b"PING\r\n").unwrap();
-        node.read_until(|reply| reply.ends_with(b"\r\n"));
-        node
+        Node {
+            process,
+            stream,
+            dir,
+        }
     }
 
     /// Sends an inline command without waiting for a reply.
@@ -189,19 +162,19 @@ impl Node {
     pub(crate) fn call(&mut self, line: &str) -> String {
         const END: &[u8] = b"+PONG\r\n";
         const LOADING: &[u8] = b"-LOADING Redis is loading the dataset in memory\r\n";
-        loop {
+        let attempt = || {
             write!(self.stream, "{line}\r\nPING\r\n").unwrap();
-            let mut reply = self.read_until(|replies| {
+            let reply = self.read_until(|replies| {
                 // While loading, the PING that marks the end of the reply also gets LOADING.
                 let is_second = replies.len() > LOADING.len();
                 replies.ends_with(END) || (is_second && replies.ends_with(LOADING))
             });
-            if !reply.starts_with(LOADING) && !reply.ends_with(LOADING) {
-                reply.truncate(reply.len() - END.len());
-                return String::from_utf8(reply).unwrap();
+            if reply.starts_with(LOADING) {
+                return None;
             }
-            thread::sleep(Duration::from_millis(5));
-        }
+            Some(String::from_utf8(reply.strip_suffix(END)?.to_vec()).unwrap())
+        };
+        wait_with("the end of the load", attempt, String::new)
     }
 
     fn read_until(&mut self, is_complete: impl Fn(&[u8]) -> bool) -> Vec<u8> {
@@ -221,29 +194,9 @@ impl Node {
         reply.split("\r\n").nth(4).unwrap_or_default().to_owned()
     }
 
-    pub(crate) fn pid(&self) -> u32 {
-        self.child.0.id()
-    }
-
-    pub(crate) fn signal(&self, name: &str) {
-        let kill = format!("kill -{name} {}", self.pid());
-        assert!(
-            Command::new("sh")
-                .args(["-c", &kill])
-                .status()
-                .unwrap()
-                .success()
-        );
-    }
-
     /// Waits for the node to exit and returns its exit code.
-    pub(crate) fn wait(&mut self) -> Option<i32> {
-        let status = wait_for(TIMEOUT, || self.child.exit_status());
+    pub(crate) fn exit_code(&mut self) -> Option<i32> {
+        let status = self.process.wait_for_exit();
         status.expect("node did not exit").code()
-    }
-
-    /// Returns the node's stdout so far.
-    pub(crate) fn log(&self) -> String {
-        fs::read_to_string(self.dir.path("out")).unwrap()
     }
 }

@@ -3,10 +3,12 @@
 use std::process::Command;
 
 use almandine_probe::free_port;
+use almandine_tests::process::Directory;
+use almandine_tests::process::wait;
 use almandine_tests::process::{Server, ServerBuilder};
 use almandine_tests::resp::Client;
 
-use super::process::{TempDir, almandine, wait_until};
+use super::process::almandine;
 
 /// Returns the arguments of each command in `message`, as a shell expands them.
 fn commands(message: &str) -> Vec<Vec<String>> {
@@ -29,7 +31,7 @@ fn commands(message: &str) -> Vec<Vec<String>> {
 
 #[test]
 fn prints_a_command_for_each_monitored_primary_without_passwords() {
-    let dir = TempDir::new("sentinel");
+    let dir = Directory::new();
     let file = dir.write(
         "sentinel.conf",
         "dir /nonexistent\nbind * -::*\nrequirepass s3cret\nSENTINEL MONITOR a 127.0.0.1 7001 2\n\
@@ -64,7 +66,7 @@ fn prints_a_command_for_each_monitored_primary_without_passwords() {
 
 #[test]
 fn printed_command_serves_sentinel_clients() {
-    let dir = TempDir::new("sentinel");
+    let dir = Directory::new();
     let (port, sentinel) = (free_port().unwrap(), free_port().unwrap());
     let text =
         format!("port {sentinel}\nbind 127.0.0.1\nsentinel monitor shop 127.0.0.1 {port} 2\n");
@@ -83,7 +85,7 @@ fn printed_command_serves_sentinel_clients() {
             .get(1)?
             .text()
     };
-    wait_until("the group has a primary", || {
+    wait("the group has a primary", || {
         primary_port() == Some(port.to_string())
     });
 }

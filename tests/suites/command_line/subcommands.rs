@@ -1,6 +1,7 @@
 //! Tests of the subcommand tree: help, typos and ambiguous names.
 
-use crate::command_line::process::{TempDir, almandine, almandine_in};
+use crate::command_line::process::{almandine, almandine_in};
+use almandine_tests::process::Directory;
 
 #[test]
 fn help_manual_and_completions_list_every_subcommand() {
@@ -14,7 +15,7 @@ fn help_manual_and_completions_list_every_subcommand() {
     for name in ["status", "check", "dev", "drill", "man", "completions"] {
         assert!(names.contains(&name), "{help}");
     }
-    let dir = TempDir::new("man");
+    let dir = Directory::new();
     assert_eq!(almandine_in(&dir, &["man", "--dir", "."]).code, 0);
     for (args, pattern) in [
         (&["--help"][..], "\n  NAME "),
@@ -75,7 +76,7 @@ fn usage_error_of_status_does_not_mean_unavailable() {
 
 #[test]
 fn config_file_may_be_named_like_a_subcommand() {
-    let dir = TempDir::new("ambiguous");
+    let dir = Directory::new();
     dir.write("check", "port 0\n");
     let run = almandine_in(&dir, &["check"]);
     assert!(

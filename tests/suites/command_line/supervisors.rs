@@ -7,9 +7,11 @@ use std::os::unix::net::{SocketAddr, UnixDatagram, UnixStream};
 use std::time::Duration;
 
 use almandine_probe::NodeProcess;
+use almandine_tests::process::Directory;
+use almandine_tests::process::wait;
 use almandine_tests::sys;
 
-use super::process::{Node, TempDir, almandine, almandine_with, run, wait_until};
+use super::process::{Node, almandine, almandine_with, run};
 
 /// Read timeout that keeps a test from hanging on a silent socket.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -28,7 +30,7 @@ fn recv_notification(socket: &UnixDatagram, prefix: &str) -> String {
 
 #[test]
 fn notifies_systemd_of_each_stage() {
-    let dir = TempDir::new("notify");
+    let dir = Directory::new();
     let path = dir.path("notify").to_str().unwrap().to_owned();
     let name = format!("almandine-test-{}", std::process::id());
     let abstract_addr = SocketAddr::from_abstract_name(&name).unwrap();
@@ -41,26 +43,26 @@ fn notifies_systemd_of_each_stage() {
         let environment = [("NOTIFY_SOCKET", address.as_str())];
         // As in Debian's unit: the file enables `daemonize` and a flag disables it.
         let unit = ["--supervised", "systemd", "--daemonize", "no"];
-        let mut node = Node::start("notify", "daemonize yes\n", &environment, &unit, "");
+        let mut node = Node::start("daemonize yes\n", &environment, &unit, "");
         let loading = recv_notification(&socket, "STATUS=Loading");
         assert!(loading.contains("\nEXTEND_TIMEOUT_USEC="), "{loading}");
         recv_notification(&socket, "READY=1\n");
         assert_eq!(node.call("DBSIZE"), ":0\r\n");
-        node.signal("TERM");
+        node.signal(libc::SIGTERM);
         recv_notification(&socket, "STOPPING=1\n");
-        assert_eq!(node.wait(), Some(0));
+        assert_eq!(node.exit_code(), Some(0));
     }
 }
 
 /// systemd never takes a unit back from `STOPPING=1`.
 #[test]
 fn a_shutdown_that_fails_does_not_stop_the_unit() {
-    let dir = TempDir::new("failed-shutdown");
+    let dir = Directory::new();
     let path = dir.path("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     let environment = [("NOTIFY_SOCKET", path.to_str().unwrap())];
-    let mut node = Node::start("unit", "supervised systemd\n", &environment, &[], "");
+    let mut node = Node::start("supervised systemd\n", &environment, &[], "");
     recv_notification(&socket, "READY=1\n");
     fs::create_dir(node.dir.path("dump.rdb")).unwrap();
     assert!(node.call_single_line("SHUTDOWN").starts_with("-ERR"));
@@ -71,12 +73,12 @@ fn a_shutdown_that_fails_does_not_stop_the_unit() {
     }
     node.send("SHUTDOWN NOSAVE");
     recv_notification(&socket, "STOPPING=1\n");
-    assert_eq!(node.wait(), Some(0));
+    assert_eq!(node.exit_code(), Some(0));
 }
 
 #[test]
 fn missing_supervisor_only_warns() {
-    let mut node = Node::start("alone", "supervised systemd\n", &[], &[], "");
+    let mut node = Node::start("supervised systemd\n", &[], &[], "");
     assert_eq!(node.call("DBSIZE"), ":0\r\n");
     assert!(
         node.log().contains("systemd has not set NOTIFY_SOCKET"),
@@ -87,7 +89,7 @@ fn missing_supervisor_only_warns() {
 
 #[test]
 fn raises_sigstop_for_upstart_when_first_ready() {
-    let dir = TempDir::new("upstart");
+    let dir = Directory::new();
     let socket = dir.path("node.sock").to_str().unwrap().to_owned();
     let data = dir.path("");
     let flags = [
@@ -104,7 +106,7 @@ fn raises_sigstop_for_upstart_when_first_ready() {
     ];
     let mut child = NodeProcess(run(&[("UPSTART_JOB", "almandine")], &flags));
     let stat = format!("/proc/{}/stat", child.0.id());
-    wait_until("the node stops itself", || {
+    wait("the node stops itself", || {
         fs::read_to_string(&stat).is_ok_and(|stat| stat.contains(") T "))
     });
     let mut client = UnixStream::connect(&socket).unwrap();
@@ -115,7 +117,7 @@ fn raises_sigstop_for_upstart_when_first_ready() {
     client.write_all(b"SHUTDOWN SAVE\r\n").unwrap();
     client.read_exact(&mut [0; 4]).unwrap();
     sys::signal(child.0.id(), libc::SIGTERM).unwrap();
-    wait_until("the node exits", || child.exit_status().is_some());
+    wait("the node exits", || child.exit_status().is_some());
     assert_eq!(child.exit_status().unwrap().code(), Some(0));
 }
 
@@ -149,7 +151,7 @@ impl Drop for Daemon {
 /// `Type=forking` units and init scripts expect the socket and PID file to exist when the parent exits.
 #[test]
 fn daemon_is_reachable_when_parent_exits() {
-    let dir = TempDir::new("daemon");
+    let dir = Directory::new();
     let path_in_dir = |name: &str| dir.path(name).to_str().unwrap().to_owned();
     let file = format!(
         "daemonize yes\nsupervised no\nport 0\nunixsocket {}\npidfile {}\nlogfile {}\ndir {}\nsave ''\n",
@@ -175,7 +177,7 @@ fn daemon_is_reachable_when_parent_exits() {
         "a session without a terminal"
     );
     daemon.signal("TERM");
-    wait_until("the daemon exits", || !daemon.is_running());
+    wait("the daemon exits", || !daemon.is_running());
     assert!(!dir.path("node.pid").exists());
     assert!(
         fs::read_to_string(path_in_dir("node.log"))
@@ -186,7 +188,7 @@ fn daemon_is_reachable_when_parent_exits() {
 
 #[test]
 fn parent_reports_daemon_startup_failure() {
-    let dir = TempDir::new("nowhere");
+    let dir = Directory::new();
     let socket = dir.path("no/such/node.sock");
     let flags = [
         "--port",
@@ -211,7 +213,7 @@ fn parent_reports_daemon_startup_failure() {
 /// Bitnami's chart passes its config files with `--include` and disables commands in them.
 #[test]
 fn include_flags_load_helm_chart_configs() {
-    let dir = TempDir::new("chart");
+    let dir = Directory::new();
     let common = dir.write("redis.conf", "\tappendonly no\n\tsave \"\"\n\ttimeout 7\n");
     let role = "\tdir /tmp\n\trename-command FLUSHDB \"\"\n\trename-command FLUSHALL \"\"\n\trename-command CONFIG Settings\n";
     let role = dir.write("master.conf", role);
@@ -223,7 +225,7 @@ fn include_flags_load_helm_chart_configs() {
         "--include",
         &role,
     ];
-    let mut node = Node::start("chart", "", &[], &flags, "");
+    let mut node = Node::start("", &[], &flags, "");
     assert!(node.call_single_line("GET a").starts_with("-NOAUTH "));
     assert_eq!(node.call("AUTH secret"), "+OK\r\n");
     for name in ["FLUSHALL", "flushdb", "CONFIG"] {
@@ -244,13 +246,13 @@ fn include_flags_load_helm_chart_configs() {
 fn loads_default_user_from_rewritten_config() {
     let hash = "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b";
     let nopass_user = "user default on nopass sanitize-payload ~* &* +@all";
-    let mut node = Node::start("free", &format!("{nopass_user}\n"), &[], &[], "");
+    let mut node = Node::start(&format!("{nopass_user}\n"), &[], &[], "");
     assert_eq!(node.call("CONFIG SET requirepass other"), "+OK\r\n");
     assert_eq!(node.call("CONFIG REWRITE"), "+OK\r\n");
     let mut node = Node::restart(node);
     assert!(node.call_single_line("GET a").starts_with("-NOAUTH "));
     let hashed = format!("user default on sanitize-payload #{hash} ~* &* alldbs +@all\n");
-    let mut node = Node::start("hashed", &hashed, &[], &[], "");
+    let mut node = Node::start(&hashed, &[], &[], "");
     assert!(node.call_single_line("GET a").starts_with("-NOAUTH "));
     assert!(
         node.call_single_line("AUTH other")
@@ -263,7 +265,7 @@ fn loads_default_user_from_rewritten_config() {
         file.starts_with(&hashed) && !file.contains("requirepass"),
         "{file}"
     );
-    let dir = TempDir::new("ruled");
+    let dir = Directory::new();
     let rules = dir.write(
         "ruled.conf",
         "timeout 5\n\nuser default on >secret ~* &* +@all -nothing\n",
@@ -295,7 +297,7 @@ fn accepts_directives_as_flags() {
         run.err
     );
     let user = ["--user", "alice", "on", "nopass", "+ping"];
-    let mut node = Node::start("alice", "", &[], &user, "");
+    let mut node = Node::start("", &[], &user, "");
     assert_eq!(node.call("AUTH alice x"), "+OK\r\n");
     assert!(node.call_single_line("GET a").starts_with("-NOPERM "));
     // Flags passed by the entry point of the Redis 8 image.
@@ -305,7 +307,7 @@ fn accepts_directives_as_flags() {
         "--io-threads-do-reads",
         "yes",
     ];
-    let node = Node::start("image", "", &[], &modules, "");
+    let node = Node::start("", &[], &modules, "");
     assert!(
         node.log()
             .contains("the commands of rejson.so are built in"),
@@ -316,7 +318,7 @@ fn accepts_directives_as_flags() {
 
 #[test]
 fn recreates_rotated_log() {
-    let mut node = Node::start("rotate", "logfile node.log\n", &[], &[], "");
+    let mut node = Node::start("logfile node.log\n", &[], &[], "");
     let log = node.dir.path("node.log");
     for round in 1..=3 {
         let old = node.dir.path(&format!("node.log.{round}"));
@@ -329,7 +331,7 @@ fn recreates_rotated_log() {
             node.call(&format!("CONFIG SET timeout {}", 500 + round)),
             "+OK\r\n"
         );
-        wait_until("the change is in the new file", || {
+        wait("the change is in the new file", || {
             fs::read_to_string(&log).is_ok_and(|log| log.contains("timeout"))
         });
     }

@@ -88,9 +88,9 @@ impl Bystander {
         }
     }
 
-    fn await_progress(&self, cluster: &Site, during: Disturbance) {
+    fn wait_for_progress(&self, cluster: &Site, during: Disturbance) {
         let goal = self.pipelines.load(Ordering::Relaxed) + 30;
-        cluster.await_that("the bystander", || {
+        cluster.wait("the bystander", |_| {
             assert!(
                 !self.thread.is_finished(),
                 "the bystander has noticed {during:?}"
@@ -160,19 +160,19 @@ impl Trial {
             Disturbance::SlowScript => {
                 let mut killer = direct(&self.cluster, 0, 0);
                 let mut script = start_endless_script(&mut self.cluster, 0);
-                self.bystander.await_progress(&self.cluster, disturbance);
+                self.bystander.wait_for_progress(&self.cluster, disturbance);
                 killer.check("SCRIPT KILL", "OK");
                 script.receive();
             }
             Disturbance::LostShard => {
                 self.cluster.kill(0);
-                self.bystander.await_progress(&self.cluster, disturbance);
+                self.bystander.wait_for_progress(&self.cluster, disturbance);
                 self.cluster.restart(0).unwrap();
                 self.cluster.wait_until_ok();
                 self.operate("status --wait=60");
             }
         }
-        self.bystander.await_progress(&self.cluster, disturbance);
+        self.bystander.wait_for_progress(&self.cluster, disturbance);
     }
 }
 

@@ -40,7 +40,7 @@ fn each_database_has_its_own_keys_and_only_a_whole_one_combines_slots() {
     assert_eq!(row(&cluster, 3)["keys"], KEYS);
     assert!(operate(&cluster, "status").contains("whole"));
     cluster.order(1, "CONFIG SET maxmemory-policy allkeys-random maxmemory 1");
-    cluster.await_that("the eviction", || {
+    cluster.wait("the eviction", |_| {
         direct(&cluster, 1, 3).call("DBSIZE") == "0"
     });
 }
@@ -125,7 +125,7 @@ fn subscribers_get_each_message_once_from_any_node_and_outlast_a_switchover() {
     };
     publish(endpoint(&cluster, 3), "script");
     cluster.order(3, "CLUSTER FAILOVER");
-    cluster.await_that("the switchover", || cluster.field(3, "role") == "master");
+    cluster.wait("the switchover", |_| cluster.field(3, "role") == "master");
     for node in [3, 0, 1, 2, 0] {
         publish(direct(&cluster, node, 0), &node.to_string());
     }

@@ -215,7 +215,7 @@ fn a_standalone_server_keeps_the_settings_after_a_kill_and_in_a_backup() {
 fn the_settings_outlast_a_failover_and_a_switch_of_sites() {
     let (active, standby) = (Site::group(plan(), 2), Site::group(plan(), 1));
     standby.follow(&active.address(0).to_string());
-    standby.await_sync();
+    standby.wait_for_sync();
     operate(&active, "database set 1 --maxmemory 1mb");
     assert_refused(
         standby.port(0),
@@ -225,8 +225,8 @@ fn the_settings_outlast_a_failover_and_a_switch_of_sites() {
     operate(&active, "failover");
     let primary = active.having("role", "master")[0];
     assert!(write(&mut direct(&active, primary, 1), "key", 150) > 0);
-    standby.await_sync();
-    standby.await_that("the setting", || {
+    standby.wait_for_sync();
+    standby.wait("the setting", |_| {
         usage(&mut direct(&standby, 0, 1), 1, "maxmemory") == MIB
     });
     operate(&standby, "standby switch");
@@ -244,7 +244,7 @@ fn simultaneous_settings_for_different_databases_all_take_effect() {
         }
     });
     let all = "[database-maxmemory, 0 1000 1 1000 2 1000 3 1000 4 1000 5 1000]";
-    group.await_all("the settings", |node| {
+    group.wait_on_all("the settings", |node| {
         direct(&group, node, 0).call("CONFIG GET database-maxmemory") == all
     });
 }
@@ -265,7 +265,9 @@ fn a_limit_follows_a_whole_database_and_is_divided_for_a_sharded_one() {
     let mut queue = endpoint(&cluster, 3);
     assert!(write(&mut queue, "job", 150) > 0);
     operate(&cluster, &format!("database move 3 --to {}", cluster.id(0)));
-    cluster.await_that("the limit", || queue.call("SET more 1").starts_with("-OOM"));
+    cluster.wait("the limit", |_| {
+        queue.call("SET more 1").starts_with("-OOM")
+    });
     assert_near(row(&cluster, 3)["bytes"].as_u64().unwrap(), MIB);
 }
 
@@ -323,7 +325,7 @@ fn a_migration_evicts_nothing_for_a_whole_database() {
         ),
     );
     let mut source = direct(&cluster, 1, 0);
-    cluster.await_that("the failure", || {
+    cluster.wait("the failure", |_| {
         source.call("CLUSTER GETSLOTMIGRATIONS").contains("failed")
     });
     endpoint(&cluster, 2).check("DBSIZE", "1500");

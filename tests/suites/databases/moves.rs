@@ -38,7 +38,7 @@ fn flushdb_on_either_shard_does_not_restart_the_move_of_another_database() {
     direct(&cluster, 0, 2).check("FLUSHDB", "OK");
     direct(&cluster, 0, 2).check("DBSIZE", "0");
     cluster.release_migration(0);
-    cluster.await_that("the move", || cluster.owner_of(HOME) == 0);
+    cluster.wait("the move", |_| cluster.owner_of(HOME) == 0);
 
     direct(&cluster, 0, 0).check_contains("CLUSTER MIGRATION STATUS ALL", "retries, 0");
     check_filled(&cluster, 3, 3);

@@ -22,7 +22,7 @@ pub(super) fn start_endless_script(site: &mut Site, node: usize) -> Connection {
     let mut client = direct(site, node, 0);
     let mut other = direct(site, node, 0);
     client.send("EVAL 'while true do end' 0");
-    site.await_that("BUSY", || other.call("PING").starts_with("-BUSY"));
+    site.wait("BUSY", |_| other.call("PING").starts_with("-BUSY"));
     client
 }
 
@@ -57,7 +57,7 @@ fn a_whole_database_needs_no_other_shard_whether_that_is_busy_or_down() {
     let mut sharded = Connection::open(cluster.endpoint(1)).after(&["PING"]);
     cluster.kill(0);
     check_independent(&cluster);
-    cluster.await_that("SCRIPT LOAD", || {
+    cluster.wait("SCRIPT LOAD", |_| {
         !sharded.call("SCRIPT LOAD 'return 8'").starts_with('-')
     });
 }
@@ -82,7 +82,7 @@ fn info_and_client_list_describe_the_shard_of_a_whole_database() {
     endpoint(&cluster, 1).check("SET key 1", "OK");
     let (mut worker, mut client) = (endpoint(&cluster, 3), endpoint(&cluster, 3));
     worker.send("BRPOP jobs 0");
-    cluster.await_that("the worker", || {
+    cluster.wait("the worker", |_| {
         client.call("CLIENT LIST").contains("flags=b")
     });
     for line in ["INFO", "INFO all"] {
@@ -125,7 +125,7 @@ fn the_recipe_of_the_guide_confines_an_application() {
     let library = "FUNCTION LOAD \"#!lua name=other\\nredis.register_function('f', function() return 1 end)\"";
     endpoint(&cluster, 0).after(&[library, &recipe()]);
     let mut app = Connection::open(cluster.endpoint(1));
-    cluster.await_that("the user", || app.call("AUTH shop PASSWORD") == "OK");
+    cluster.wait("the user", |_| app.call("AUTH shop PASSWORD") == "OK");
     let mut app = app.after(&[
         "SELECT 3",
         "SET key 1",

@@ -16,9 +16,9 @@ fn a_standby_takes_over_the_kinds_and_lost_writes_return_to_their_databases() {
     operate(&old, "database whole 2");
     fill(&old, &[2]);
     endpoint(&new, 2).check("RENAME key0 renamed", "OK");
-    new.await_that("the copy", || row(&new, 2)["keys"] == KEYS);
+    new.wait("the copy", |_| row(&new, 2)["keys"] == KEYS);
     new.kill_all();
-    old.await_that("the loss of the standby", || {
+    old.wait("the loss of the standby", |_| {
         old.having("site_peer_error", "").is_empty()
     });
     assert_refused(old.port(0), "database whole 1", "standby does not answer");
@@ -28,8 +28,8 @@ fn a_standby_takes_over_the_kinds_and_lost_writes_return_to_their_databases() {
     new.order(0, "CLUSTER STANDBY PROMOTE");
     endpoint(&new, 2).check("RENAME key1 other", "OK");
     old.restart_all();
-    old.await_role("standby");
-    old.await_sync();
+    old.wait_for_role("standby");
+    old.wait_for_sync();
     operate(&new, "quarantine apply --all");
     [1, 3].into_iter().for_each(|db| check_filled(&new, db, db));
 }
@@ -92,10 +92,10 @@ fn a_valkey_cluster_with_databases_is_imported_followed_and_adopted() {
             valkey.id(1)
         ),
     );
-    valkey.await_that("the migration", || {
+    valkey.wait("the migration", |_| {
         direct(&valkey, 1, 0).call("EXISTS b") == "0"
     });
-    standby.await_sync();
+    standby.wait_for_sync();
     operate(&standby, "standby switch");
     [0, 2, 3]
         .into_iter()
@@ -108,7 +108,7 @@ fn a_valkey_cluster_with_databases_is_imported_followed_and_adopted() {
     valkey.kill_all();
     valkey.allow_warning("'repl-diskless-sync-delay' has no effect");
     (0..2).for_each(|node| valkey.restart_as(node, Server::Almandine).unwrap());
-    valkey.await_that("the adoption", || {
+    valkey.wait("the adoption", |_| {
         direct(&valkey, 1, 0).call("SELECT 3") == "OK" && row(&valkey, 3)["keys"] == KEYS
     });
 }

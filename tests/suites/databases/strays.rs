@@ -38,7 +38,7 @@ fn a_tool_that_moves_only_database_0_is_stopped_and_repair_finishes_its_migratio
     wait_until_healthy(cluster.port(0), 2);
 
     operate(&cluster, "repair");
-    cluster.await_that("the new owner", || cluster.owner_of(SLOT) == 1);
+    cluster.wait("the new owner", |_| cluster.owner_of(SLOT) == 1);
     check_readable();
     assert!(operate(&cluster, "repair").contains("Nothing to repair"));
 }
@@ -106,7 +106,7 @@ fn check_restore(is_kept: fn(&&str) -> bool) {
     operate(&old, &format!("database whole 2 --on {}", old.id(0)));
     fill(&old, &[1, 2, 3]);
     (0..2).for_each(|node| old.order(node, "BACKUP START"));
-    old.await_all("the snapshots", |node| {
+    old.wait_on_all("the snapshots", |node| {
         direct(&old, node, 0)
             .call("BACKUP STATUS")
             .contains("incrementing")

@@ -111,19 +111,19 @@ fn counters_equal_their_acknowledged_increments_through_rolling_restarts() {
         );
         KEYS.map(|key| tallies.get(key).map_or(0, |it| it.acknowledged))
     };
-    let await_increments = |group: &Deployment| {
+    let wait_for_increments = |group: &Deployment| {
         let before = counts();
         group.nodes.wait("increments of every library", |_| {
             (counts().iter().zip(before)).all(|(now, before)| *now >= before + 20)
         });
     };
-    await_increments(&group);
+    wait_for_increments(&group);
     for node in (0..rounds).flat_map(|_| 0..3) {
         group.nodes.signal(node, libc::SIGTERM);
         assert_eq!(group.nodes.wait_for_exit(node), Some(0));
         group.nodes.restart(node).expect("the node restarts");
         group.wait_until_healthy();
-        await_increments(&group);
+        wait_for_increments(&group);
     }
     eprintln!("{tallies:#?}");
 }

@@ -5,7 +5,7 @@ use almandine_tests::process::{Server, ServerBuilder, ServerProcess, wait_until}
 use almandine_tests::resp::Value;
 
 use crate::groups::fixture::{
-    NOT_SERVING, TIMEOUT, error, nodes, sole_primary, wait_for_reply, wait_until_healthy,
+    NOT_SERVING, TIMEOUT, error, nodes, sole_primary, wait_until_healthy,
 };
 use crate::groups::seeded::{Member, members, wait_for_single_group};
 
@@ -121,7 +121,7 @@ fn nodes_with_keys_merge_only_after_flush() {
     }
     group.call_ok(1, "FLUSHALL");
     assert_eq!(wait_until_healthy(&group), 0);
-    wait_for_reply(&group, 1, "GET own", &Value::bulk("0"));
+    group.wait_for_reply(1, "GET own", &Value::bulk("0"));
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn conflicting_options_are_rejected_at_startup() {
 fn a_directory_belongs_to_its_group() {
     let mut group = nodes(1, &[]);
     // A new node persists its membership before it accepts a write, but after it starts listening.
-    wait_for_reply(&group, 0, "SET key value", &Value::ok());
+    group.wait_for_reply(0, "SET key value", &Value::ok());
     group.kill(0);
     let refused = group.restart_with(0, &["--replication-group", "other"]);
     let refused = refused.expect_err("the directory belongs to another group");

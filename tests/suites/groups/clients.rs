@@ -6,7 +6,7 @@ use almandine_tests::process::wait_until;
 use almandine_tests::resp::{Client, ClientError, Value, info_field};
 
 use crate::groups::fixture::{
-    NOT_SERVING, READONLY, TIMEOUT, error, group, is_read_only, wait_for_reply, wait_until_healthy,
+    NOT_SERVING, READONLY, TIMEOUT, error, group, is_read_only, wait_until_healthy,
 };
 
 #[test]
@@ -65,7 +65,7 @@ fn replica_serves_reads_or_redirects_on_request() {
     let (group, primary) = group(2, &[]);
     let replica = 1 - primary;
     group.call_ok(primary, "SET a 1");
-    wait_for_reply(&group, replica, "GET a", &Value::bulk("1"));
+    group.wait_for_reply(replica, "GET a", &Value::bulk("1"));
     assert_eq!(group.call(replica, "SET a 2"), error(READONLY));
     let mut client = group.client(replica);
     let mut call = |line: &str| client.line(line).expect("a reply");
@@ -174,7 +174,7 @@ fn the_end_of_a_fast_stream_reaches_unused_replicas() {
                 .expect("replies");
         }
         for number in 0..3 {
-            wait_for_reply(&group, number, "DBSIZE", &Value::Integer(300 * (burst + 1)));
+            group.wait_for_reply(number, "DBSIZE", &Value::Integer(300 * (burst + 1)));
         }
     }
 }
@@ -184,12 +184,12 @@ fn a_primary_neither_evicts_nor_expires_keys_until_its_lease_returns() {
     let (mut group, primary) = group(3, &["--maxmemory-policy", "allkeys-lru"]);
     let replicas = [(primary + 1) % 3, (primary + 2) % 3];
     group.call_ok(primary, "DEBUG SET-ACTIVE-EXPIRE 0");
-    wait_for_reply(&group, primary, "SET expiring v PX 1", &Value::ok());
+    group.wait_for_reply(primary, "SET expiring v PX 1", &Value::ok());
     for number in replicas {
         group.call_ok(number, "CONFIG SET replica-priority 0");
     }
     replicas.into_iter().for_each(|number| group.freeze(number));
-    wait_for_reply(&group, primary, "SET k v", &error(NOT_SERVING));
+    group.wait_for_reply(primary, "SET k v", &error(NOT_SERVING));
 
     group.call_ok(primary, "DEBUG SET-ACTIVE-EXPIRE 1");
     let keys = group.call(primary, "DBSIZE");
@@ -200,5 +200,5 @@ fn a_primary_neither_evicts_nor_expires_keys_until_its_lease_returns() {
     assert_eq!(group.call(primary, "DBSIZE"), keys);
 
     replicas.into_iter().for_each(|number| group.thaw(number));
-    wait_for_reply(&group, primary, "DBSIZE", &Value::Integer(0));
+    group.wait_for_reply(primary, "DBSIZE", &Value::Integer(0));
 }

@@ -9,9 +9,7 @@ use almandine_tests::process::{
 };
 use almandine_tests::resp::{Client, Value, info_field};
 
-use crate::groups::fixture::{
-    READONLY, TIMEOUT, error, group, replicates_from, sole_primary, wait_for_reply,
-};
+use crate::groups::fixture::{READONLY, TIMEOUT, error, group, replicates_from, sole_primary};
 
 /// Starts a standalone server outside the group.
 #[track_caller]
@@ -72,7 +70,7 @@ fn group_replicates_from_redis_and_detaches() {
     group.call_ok(primary, "SET own 1");
     replicate_from(&group, primary, &redis);
     assert_eq!(group.call(primary, "SET a 1"), error(READONLY));
-    wait_on_all(&group, "EXISTS own", &Value::Integer(0));
+    wait_for_replies(&group, "EXISTS own", &Value::Integer(0));
     // The promoted node keeps replicating from the same server.
     group.kill(primary);
     let port = redis.address().port();
@@ -89,7 +87,7 @@ fn group_replicates_from_redis_and_detaches() {
         .into_iter()
         .find(|number| replicates_from(&group, *number, port));
     let promoted = promoted.expect("a promoted node");
-    wait_for_reply(&group, promoted, "GET later", &Value::bulk("1"));
+    group.wait_for_reply(promoted, "GET later", &Value::bulk("1"));
     assert_eq!(group.call(promoted, "REPLICAOF NO ONE"), Value::ok());
     assert_eq!(group.call(promoted, "SET now ours"), Value::ok());
     assert_eq!(sole_primary(&group), Some(promoted));
@@ -205,14 +203,14 @@ fn following_group(count: usize, source: &ServerProcess) -> (Cluster, usize) {
     let (mut group, primary) = group(count, &["--appendonly", "yes", "--appendfsync", "always"]);
     group.allow_warning("Cannot replicate from the primary");
     replicate_from(&group, primary, source);
-    wait_on_all(&group, "GET kept", &Value::bulk("1"));
+    wait_for_replies(&group, "GET kept", &Value::bulk("1"));
     (group, primary)
 }
 
 #[track_caller]
-fn wait_on_all(group: &Cluster, line: &str, reply: &Value) {
+fn wait_for_replies(group: &Cluster, line: &str, reply: &Value) {
     for number in group.running() {
-        wait_for_reply(group, number, line, reply);
+        group.wait_for_reply(number, line, reply);
     }
 }
 
@@ -228,7 +226,7 @@ fn wait_for_refusal(group: &Cluster, reason: &str) -> usize {
         });
         refusing.is_some()
     });
-    wait_on_all(group, "GET kept", &Value::bulk("1"));
+    wait_for_replies(group, "GET kept", &Value::bulk("1"));
     let primary = refusing.expect("a node");
     group.wait("the replicas' links", |group| {
         group
@@ -263,8 +261,8 @@ fn group_refuses_an_emptied_source_across_failovers_and_restarts() {
     let primary = wait_for_refusal(&group, "unrelated");
 
     group.call_ok(primary, "REPLICAOF NO ONE");
-    wait_for_reply(&group, primary, "SET own 1", &Value::ok());
-    wait_on_all(&group, "EXISTS kept own", &Value::Integer(2));
+    group.wait_for_reply(primary, "SET own 1", &Value::ok());
+    wait_for_replies(&group, "EXISTS kept own", &Value::Integer(2));
 }
 
 fn check_unrelated_source(server: Server) {
@@ -281,7 +279,7 @@ fn check_unrelated_source(server: Server) {
     wait_for_refusal(&group, "unrelated");
 
     group.call_ok(primary, &replicaof);
-    wait_on_all(&group, "KEYS *", &Value::Array(vec![Value::bulk("new")]));
+    wait_for_replies(&group, "KEYS *", &Value::Array(vec![Value::bulk("new")]));
     assert_eq!(group.group_field(primary, "master_link_refused"), "");
     for number in group.running() {
         let files = group.call_ok(number, "CLUSTER QUARANTINE LIST").elements();
@@ -289,7 +287,7 @@ fn check_unrelated_source(server: Server) {
     }
 
     source.client().line("SET kept 1").expect("a reply");
-    wait_on_all(&group, "GET kept", &Value::bulk("1"));
+    wait_for_replies(&group, "GET kept", &Value::bulk("1"));
     restart_empty(&mut source);
     source
         .client()
@@ -316,14 +314,14 @@ fn group_follows_a_restarted_source_unless_its_data_is_older() {
     source.client().line("SAVE").expect("a reply");
     source.restart(&[]);
     source.client().line("SET later 1").expect("a reply");
-    wait_on_all(&group, "GET later", &Value::bulk("1"));
+    wait_for_replies(&group, "GET later", &Value::bulk("1"));
 
     source.restart(&[]);
     wait_for_refusal(&group, "writes after offset");
-    wait_on_all(&group, "GET later", &Value::bulk("1"));
+    wait_for_replies(&group, "GET later", &Value::bulk("1"));
     group.allow_warning("Quarantined");
     replicate_from(&group, primary, &source);
-    wait_on_all(&group, "KEYS *", &Value::Array(vec![Value::bulk("kept")]));
+    wait_for_replies(&group, "KEYS *", &Value::Array(vec![Value::bulk("kept")]));
     for number in group.running() {
         assert!(group.node(number).log().contains("Quarantined writes"));
     }

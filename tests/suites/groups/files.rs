@@ -8,9 +8,7 @@ use almandine_tests::process::wait_until;
 use almandine_tests::resp::{Value, info_field};
 use almandine_tests::sys::{self, Tmpfs};
 
-use crate::groups::fixture::{
-    TIMEOUT, group, nodes, sole_primary, wait_for_reply, wait_until_healthy,
-};
+use crate::groups::fixture::{TIMEOUT, group, nodes, sole_primary, wait_until_healthy};
 
 const DURABLE: [&str; 6] = [
     "--appendonly",
@@ -33,14 +31,14 @@ fn member_with_a_gap_in_its_aof_resyncs_instead_of_resuming() {
     let (mut group, primary) = group(3, &DURABLE);
     group.allow_warning("The AOF lacks the writes");
     let replica = (primary + 1) % 3;
-    wait_for_reply(&group, primary, "SET counter 1", &Value::ok());
+    group.wait_for_reply(primary, "SET counter 1", &Value::ok());
     // Sealing a backup starts a new incremental file and keeps the previous one.
     group.call_ok(replica, "BACKUP START");
     group.wait("the backup's base", |it| {
         field(it, replica, "aof_rewrites") == "1"
     });
     group.call_ok(primary, "INCR counter");
-    wait_for_reply(&group, replica, "BACKUP SEAL", &Value::ok());
+    group.wait_for_reply(replica, "BACKUP SEAL", &Value::ok());
     group.kill(replica);
     let dir = group.dir(replica).path("appendonlydir");
     let manifest = fs::read_to_string(dir.join("appendonly.aof.manifest")).expect("a manifest");
@@ -54,10 +52,10 @@ fn member_with_a_gap_in_its_aof_resyncs_instead_of_resuming() {
 #[test]
 fn replica_with_save_points_stores_its_full_resync() {
     let (mut group, primary) = group(3, &["--save", "3600 1"]);
-    wait_for_reply(&group, primary, "SET k v", &Value::ok());
+    group.wait_for_reply(primary, "SET k v", &Value::ok());
     let added = group.add(&[]);
     group.meet(added, primary);
-    wait_for_reply(&group, added, "GET k", &Value::bulk("v"));
+    group.wait_for_reply(added, "GET k", &Value::bulk("v"));
     group.wait("a snapshot", |it| it.dir(added).path("dump.rdb").exists());
 }
 
@@ -72,7 +70,7 @@ fn on_volumes(bytes: usize, args: &[&str]) -> (Vec<Tmpfs>, Cluster) {
     }
     (1..3).for_each(|node| group.meet(node, 0));
     let primary = wait_until_healthy(&group);
-    wait_for_reply(&group, primary, "SET ready 1", &Value::ok());
+    group.wait_for_reply(primary, "SET ready 1", &Value::ok());
     (volumes, group)
 }
 
@@ -143,7 +141,7 @@ impl Overwriter {
         (0..3).for_each(|node| group.restart(node).expect("the node starts"));
         wait_until_healthy(group);
         for node in 0..3 {
-            wait_for_reply(group, node, "GET ready", &Value::bulk("1"));
+            group.wait_for_reply(node, "GET ready", &Value::bulk("1"));
             let mut client = group.client(node);
             for (key, stamp) in self.stamps.iter().enumerate() {
                 let found = client
@@ -215,7 +213,7 @@ fn a_primary_that_drops_a_corrupt_tail_gives_way_to_a_replica_with_those_writes(
     let (mut group, primary) = group(3, &Vec::from_iter(args.split(' ')));
     group.allow_warning("The AOF has a corrupt tail");
     let replica = (primary + 1) % 3;
-    wait_for_reply(&group, primary, "SET damaged v", &Value::ok());
+    group.wait_for_reply(primary, "SET damaged v", &Value::ok());
     group.kill(primary);
     let files = fs::read_dir(group.dir(primary).path("appendonlydir")).unwrap();
     for path in files.map(|it| it.unwrap().path()) {
@@ -231,5 +229,5 @@ fn a_primary_that_drops_a_corrupt_tail_gives_way_to_a_replica_with_those_writes(
     });
     group.call_ok(replica, "CONFIG SET replica-priority 100");
     assert_eq!(wait_until_healthy(&group), replica);
-    wait_for_reply(&group, primary, "GET damaged", &Value::bulk("v"));
+    group.wait_for_reply(primary, "GET damaged", &Value::bulk("v"));
 }

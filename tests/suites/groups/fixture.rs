@@ -51,7 +51,7 @@ pub(crate) fn group(count: usize, args: &[&str]) -> (Cluster, usize) {
 #[track_caller]
 pub(crate) fn wait_until_healthy(group: &Cluster) -> usize {
     let mut primary = None;
-    let is_healthy = wait_until(TIMEOUT, || {
+    group.wait("a healthy group", |_| {
         let running = group.running();
         primary = sole_primary(group);
         let voters = group.count().to_string();
@@ -64,7 +64,6 @@ pub(crate) fn wait_until_healthy(group: &Cluster) -> usize {
             })
         })
     });
-    assert!(is_healthy, "the group is not healthy\n{}", group.logs());
     primary.expect("a primary")
 }
 
@@ -87,7 +86,7 @@ pub(crate) fn replicates_from(group: &Cluster, number: usize, port: u16) -> bool
 /// Node 0 is the primary and has a key, node 1 is started with `replica_args`, and node 2 is a witness.
 pub(crate) fn with_witness(args: &[&str], replica_args: &[&str]) -> Cluster {
     let mut group = nodes(1, args);
-    wait_for_reply(&group, 0, "SET first 1", &Value::ok());
+    group.wait_for_reply(0, "SET first 1", &Value::ok());
     for args in [replica_args, &["--witness"]] {
         let added = group.add(args);
         group.meet(added, 0);
@@ -99,21 +98,7 @@ pub(crate) fn with_witness(args: &[&str], replica_args: &[&str]) -> Cluster {
 
 #[track_caller]
 pub(crate) fn wait_for_link(group: &Cluster, replica: usize, primary: usize) {
-    let is_linked = wait_until(TIMEOUT, || {
-        replicates_from(group, replica, group.port(primary))
+    group.wait("the link", |it| {
+        replicates_from(it, replica, it.port(primary))
     });
-    assert!(is_linked, "{}", group.logs());
-}
-
-/// Repeats a command until it returns `reply`.
-#[track_caller]
-pub(crate) fn wait_for_reply(group: &Cluster, number: usize, line: &str, reply: &Value) {
-    let matched = wait_until(TIMEOUT, || {
-        group.try_call(number, line).as_ref() == Ok(reply)
-    });
-    assert!(
-        matched,
-        "node {number}: {line} is not {reply:?}\n{}",
-        group.logs()
-    );
 }

@@ -6,9 +6,7 @@ use almandine_probe::free_port;
 use almandine_tests::process::{Directory, Server, ServerBuilder, wait_until};
 use almandine_tests::resp::Value;
 
-use crate::groups::fixture::{
-    TIMEOUT, group, replicates_from, sole_primary, wait_for_reply, wait_until_healthy,
-};
+use crate::groups::fixture::{TIMEOUT, group, replicates_from, sole_primary, wait_until_healthy};
 
 const AOF: [&str; 2] = ["--appendonly", "yes"];
 
@@ -22,8 +20,8 @@ fn a_replica_does_not_sync_from_another_server_at_its_primarys_address() {
     let (mut group, primary) = group(2, &AOF);
     group.allow_warning("the server at the primary's address is not the primary");
     let (replica, port, bus_port) = (1 - primary, group.port(primary), bus_port());
-    wait_for_reply(&group, primary, "SET kept 1", &Value::ok());
-    wait_for_reply(&group, replica, "GET kept", &Value::bulk("1"));
+    group.wait_for_reply(primary, "SET kept 1", &Value::ok());
+    group.wait_for_reply(replica, "GET kept", &Value::bulk("1"));
     group.kill(primary);
     for (args, reason) in [
         (
@@ -57,7 +55,7 @@ fn a_copy_of_the_primarys_directory_does_not_disturb_the_group() {
     const REFUSED: &str = "Refusing a second process";
     let (mut group, primary) = group(3, &AOF);
     group.allow_warning(REFUSED);
-    wait_for_reply(&group, primary, "SET kept 1", &Value::ok());
+    group.wait_for_reply(primary, "SET kept 1", &Value::ok());
     let dir = Directory::new();
     let copied = Command::new("cp")
         .arg("-R")
@@ -80,7 +78,7 @@ fn a_copy_of_the_primarys_directory_does_not_disturb_the_group() {
     // The copy must not take over the node ID while the member restarts.
     group.restart(primary).expect("the server starts");
     let primary = wait_until_healthy(&group);
-    wait_for_reply(&group, primary, "SET more 1", &Value::ok());
+    group.wait_for_reply(primary, "SET more 1", &Value::ok());
     assert_eq!(sole_primary(&group), Some(primary));
     assert!(
         copy.client()

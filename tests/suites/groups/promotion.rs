@@ -8,7 +8,7 @@ use almandine_tests::process::wait_until;
 use almandine_tests::resp::Value;
 
 use crate::groups::fixture::{
-    TIMEOUT, group, sole_primary, wait_for_link, wait_for_reply, wait_until_healthy, with_witness,
+    TIMEOUT, group, sole_primary, wait_for_link, wait_until_healthy, with_witness,
 };
 
 const AOF: [&str; 2] = ["--appendonly", "yes"];
@@ -37,7 +37,7 @@ fn a_replica_that_has_not_completed_its_first_sync_is_not_promoted() {
     let reply = group.client(1).call(&["CONFIG", "SET", "masterauth", ""]);
     assert_eq!(reply.expect("a reply"), Value::ok());
     wait_for_link(&group, 1, 0);
-    wait_for_reply(&group, 1, "GET first", &Value::bulk("1"));
+    group.wait_for_reply(1, "GET first", &Value::bulk("1"));
 }
 
 /// Node 1 has replaced node 0 and taken a write; then it is killed and node 0 is started.
@@ -45,7 +45,7 @@ fn with_stale_former_primary() -> Cluster {
     let mut group = with_witness(&AOF, &[]);
     wait_for_link(&group, 1, 0);
     group.kill(0);
-    wait_for_reply(&group, 1, "SET second 2", &Value::ok());
+    group.wait_for_reply(1, "SET second 2", &Value::ok());
     group.kill(1);
     group.restart(0).expect("the server starts");
     expect_no_primary(&group);
@@ -57,14 +57,14 @@ fn a_former_primary_is_not_promoted_before_it_has_synced_with_its_successor() {
     let mut group = with_stale_former_primary();
     group.restart(1).expect("the server starts");
     wait_for_link(&group, 0, 1);
-    wait_for_reply(&group, 0, "GET second", &Value::bulk("2"));
+    group.wait_for_reply(0, "GET second", &Value::bulk("2"));
 }
 
 #[test]
 fn takeover_ends_the_wait_for_a_primary_that_is_gone() {
     let group = with_stale_former_primary();
     group.call_ok(0, "CLUSTER FAILOVER TAKEOVER");
-    wait_for_reply(&group, 0, "SET third 3", &Value::ok());
+    group.wait_for_reply(0, "SET third 3", &Value::ok());
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn a_replica_that_is_promoted_while_it_loads_a_snapshot_keeps_that_snapshot() {
         client
             .pipeline(&vec![vec!["EVAL", fill, "0"]; 40])
             .expect("replies");
-        wait_for_reply(&group, 1, "GET n", &Value::bulk("400000"));
+        group.wait_for_reply(1, "GET n", &Value::bulk("400000"));
         group.wait("the in-sync set", |it| {
             it.group_field(0, "insync_replicas") == "1"
         });
@@ -111,8 +111,8 @@ fn a_replica_that_is_promoted_while_it_loads_a_snapshot_keeps_that_snapshot() {
         group.thaw(1);
         // Once from memory, and once from the AOF.
         for _ in 0..2 {
-            wait_for_reply(&group, 1, "SET first 2", &Value::ok());
-            wait_for_reply(&group, 1, "DBSIZE", &Value::Integer(400_002));
+            group.wait_for_reply(1, "SET first 2", &Value::ok());
+            group.wait_for_reply(1, "DBSIZE", &Value::Integer(400_002));
             group.restart(1).expect("the server starts");
         }
     }
@@ -125,13 +125,13 @@ fn a_replica_stays_eligible_across_its_own_restart() {
     group.call_ok(1, "REPLICAOF NO ONE");
     wait_for_link(&group, 0, 1);
     // A graceful stop gives the replica time to record its sync.
-    wait_for_reply(&group, 1, "SET second 2", &Value::ok());
-    wait_for_reply(&group, 0, "GET second", &Value::bulk("2"));
+    group.wait_for_reply(1, "SET second 2", &Value::ok());
+    group.wait_for_reply(0, "GET second", &Value::bulk("2"));
     group.signal(0, libc::SIGTERM);
     assert_eq!(group.wait_for_exit(0), Some(0));
     group.kill(1);
     group.restart(0).expect("the server starts");
-    wait_for_reply(&group, 0, "SET third 3", &Value::ok());
+    group.wait_for_reply(0, "SET third 3", &Value::ok());
 }
 
 /// Returns the path and length of a node's current incremental AOF.
@@ -149,7 +149,7 @@ fn lose_tail(group: &mut Cluster, primary: usize, replicas: &[usize], damaged: u
     let count = replicas.len().to_string();
     let are_in_sync = || group.group_field(primary, "insync_replicas") == count;
     assert!(wait_until(TIMEOUT, are_in_sync), "{}", group.logs());
-    wait_for_reply(group, primary, "SET first 1", &Value::ok());
+    group.wait_for_reply(primary, "SET first 1", &Value::ok());
     let (path, length) = incremental_aof(group, damaged);
     group.call_ok(primary, "SET last 1");
     replicas.iter().for_each(|&replica| group.freeze(replica));
@@ -171,7 +171,7 @@ fn a_primary_with_a_shortened_aof_hands_over_to_the_replica_that_has_everything(
         }
         let promoted = wait_until_healthy(&group);
         assert_ne!(promoted, primary, "{}", group.logs());
-        wait_for_reply(&group, primary, "GET last", &Value::bulk("1"));
+        group.wait_for_reply(primary, "GET last", &Value::bulk("1"));
         let logs = group.logs();
         assert!(!logs.contains("Quarantined"), "nothing was lost\n{logs}");
     }
@@ -186,7 +186,7 @@ fn in_durable_mode_one_restarted_node_does_not_serve_without_a_second_copy() {
         expect_no_primary(&group);
         group.restart(1 - damaged).expect("the server starts");
         wait_for_link(&group, damaged, 1 - damaged);
-        wait_for_reply(&group, damaged, "GET last", &Value::bulk("1"));
+        group.wait_for_reply(damaged, "GET last", &Value::bulk("1"));
     }
 }
 
@@ -199,8 +199,8 @@ fn takeover_lets_a_restarted_primary_serve_without_its_replica() {
     let refusal = group.call(0, "GET last").text().unwrap_or_default();
     assert!(refusal.starts_with("MASTERDOWN"), "{refusal}");
     group.call_ok(0, "CLUSTER FAILOVER TAKEOVER");
-    wait_for_reply(&group, 0, "GET last", &Value::bulk("1"));
-    wait_for_reply(&group, 0, "SET more 1", &Value::ok());
+    group.wait_for_reply(0, "GET last", &Value::bulk("1"));
+    group.wait_for_reply(0, "SET more 1", &Value::ok());
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn replicas_that_lag_below_min_insync_stay_eligible() {
     }
     let is_in_sync = |group: &Cluster, count| group.group_field(0, "insync_replicas") == count;
     assert!(wait_until(TIMEOUT, || is_in_sync(&group, "1")));
-    wait_for_reply(&group, 0, "SET last 1", &Value::ok());
+    group.wait_for_reply(0, "SET last 1", &Value::ok());
     group.freeze(1);
     assert!(wait_until(TIMEOUT, || is_in_sync(&group, "0")));
     group.kill(0);
@@ -219,7 +219,7 @@ fn replicas_that_lag_below_min_insync_stay_eligible() {
     let is_promoted = wait_until(TIMEOUT, || sole_primary(&group) == Some(1));
     assert!(is_promoted, "{}", group.logs());
     group.restart(0).expect("the server starts");
-    wait_for_reply(&group, 1, "GET last", &Value::bulk("1"));
+    group.wait_for_reply(1, "GET last", &Value::bulk("1"));
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn without_an_aof_the_node_with_the_latest_snapshot_becomes_the_primary() {
     wait_for_link(&group, 1, 0);
     group.call_ok(0, "SAVE");
     group.call_ok(0, "SET last 1");
-    wait_for_reply(&group, 1, "GET last", &Value::bulk("1"));
+    group.wait_for_reply(1, "GET last", &Value::bulk("1"));
     group.call_ok(1, "SAVE");
     group.kill(1);
     group.kill(0);
@@ -236,5 +236,5 @@ fn without_an_aof_the_node_with_the_latest_snapshot_becomes_the_primary() {
         group.restart(number).expect("the server starts");
     }
     wait_for_link(&group, 0, 1);
-    wait_for_reply(&group, 0, "GET last", &Value::bulk("1"));
+    group.wait_for_reply(0, "GET last", &Value::bulk("1"));
 }

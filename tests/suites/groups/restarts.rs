@@ -8,7 +8,7 @@ use almandine_tests::process::{Directory, LinkFault, Tool};
 use almandine_tests::resp::{Value, info_field};
 
 use crate::groups::fixture::{
-    group, sole_primary, wait_for_link, wait_for_reply, wait_until_healthy, with_witness,
+    group, sole_primary, wait_for_link, wait_until_healthy, with_witness,
 };
 
 const SNAPSHOTS: [&str; 2] = ["--save", "3600 1"];
@@ -50,10 +50,10 @@ fn a_cleanly_restarted_primary_serves_from_its_snapshot_while_its_replica_is_awa
     let mut group = with_witness(&[SNAPSHOTS, never].concat(), &[]);
     wait_for_link(&group, 1, 0);
     stop(&mut group, 1);
-    wait_for_reply(&group, 0, "SET second 2", &Value::ok());
+    group.wait_for_reply(0, "SET second 2", &Value::ok());
     stop(&mut group, 0);
     group.restart(0).expect("the server starts");
-    wait_for_reply(&group, 0, "SET second 3 XX", &Value::ok());
+    group.wait_for_reply(0, "SET second 3 XX", &Value::ok());
 
     // The record of that stop must not vouch for the snapshot after a crash.
     group.allow_warning("The shard waits");
@@ -64,7 +64,7 @@ fn a_cleanly_restarted_primary_serves_from_its_snapshot_while_its_replica_is_awa
     });
     assert_eq!(sole_primary(&group), None);
     group.call_ok(0, "CONFIG SET cluster-return-timeout 100");
-    wait_for_reply(&group, 0, "SET second 4 XX", &Value::ok());
+    group.wait_for_reply(0, "SET second 4 XX", &Value::ok());
 }
 
 #[test]
@@ -74,21 +74,21 @@ fn a_durable_shard_without_an_aof_does_not_wait_for_a_replica_outside_the_in_syn
     let has_in_sync = |it: &Cluster, count| it.group_field(0, "insync_replicas") == count;
     group.wait("the in-sync set", |it| has_in_sync(it, "1"));
     stop(&mut group, 1);
-    wait_for_reply(&group, 0, "SET second 2", &Value::ok());
+    group.wait_for_reply(0, "SET second 2", &Value::ok());
     group.wait("an empty in-sync set", |it| has_in_sync(it, "0"));
     group.kill(0);
     for node in [1, 0] {
         group.restart(node).expect("the server starts");
     }
-    wait_for_reply(&group, 0, "SET third 3", &Value::ok());
+    group.wait_for_reply(0, "SET third 3", &Value::ok());
 }
 
 /// Starts a durable group without an AOF. Every node has a snapshot that lacks the last write.
 fn with_outdated_snapshots() -> (Cluster, usize) {
     let (group, primary) = group(3, &[SNAPSHOTS, ["--ack-mode", "durable"]].concat());
-    wait_for_reply(&group, primary, "SET k older", &Value::ok());
+    group.wait_for_reply(primary, "SET k older", &Value::ok());
     for node in 0..3 {
-        wait_for_reply(&group, node, "SAVE", &Value::ok());
+        group.wait_for_reply(node, "SAVE", &Value::ok());
     }
     group.call_ok(primary, "SET k newer");
     (group, primary)
@@ -103,9 +103,9 @@ fn assert_serves_after_a_power_loss(group: &mut Cluster, newest: usize) {
     for node in 0..3 {
         group.restart(node).expect("the server starts");
     }
-    wait_for_reply(group, newest, "SET other 2", &Value::ok());
+    group.wait_for_reply(newest, "SET other 2", &Value::ok());
     for node in 0..3 {
-        wait_for_reply(group, node, "GET k", &Value::bulk("newer"));
+        group.wait_for_reply(node, "GET k", &Value::bulk("newer"));
     }
 }
 
@@ -123,10 +123,10 @@ fn after_a_power_loss_the_final_snapshot_of_a_former_primary_beats_older_ones() 
 fn after_a_power_loss_the_newest_snapshot_serves_even_from_outside_the_in_sync_set() {
     let (mut group, primary) = with_outdated_snapshots();
     let replica = (primary + 1) % 3;
-    wait_for_reply(&group, replica, "GET k", &Value::bulk("newer"));
-    wait_for_reply(&group, replica, "SAVE", &Value::ok());
+    group.wait_for_reply(replica, "GET k", &Value::bulk("newer"));
+    group.wait_for_reply(replica, "SAVE", &Value::ok());
     group.kill(replica);
-    wait_for_reply(&group, primary, "SET other 1", &Value::ok());
+    group.wait_for_reply(primary, "SET other 1", &Value::ok());
     assert_serves_after_a_power_loss(&mut group, replica);
 }
 
@@ -165,7 +165,7 @@ fn after_a_power_loss_unacknowledged_writes_do_not_displace_a_successors_snapsho
         field(it, 3 - former - successor, "last_failover_cause") == "automatic"
     });
     group.call_ok(successor, "CONFIG SET cluster-return-timeout 61000");
-    wait_for_reply(&group, successor, "SAVE", &Value::ok());
+    group.wait_for_reply(successor, "SAVE", &Value::ok());
     assert_serves_after_a_power_loss(&mut group, successor);
 }
 
@@ -175,7 +175,7 @@ fn history_says_that_a_promotion_has_given_up_on_a_stopped_primary() {
     let mut group = with_witness(&[SNAPSHOTS, soon].concat(), &[]);
     wait_for_link(&group, 1, 0);
     stop(&mut group, 1);
-    wait_for_reply(&group, 0, "SET second 2", &Value::ok());
+    group.wait_for_reply(0, "SET second 2", &Value::ok());
     stop(&mut group, 0);
     group.allow_warning("The shard waits");
     // The wait of either Raft leader then begins after the start of the replica.
@@ -183,7 +183,7 @@ fn history_says_that_a_promotion_has_given_up_on_a_stopped_primary() {
     for node in [1, 2] {
         group.restart(node).expect("the server starts");
     }
-    wait_for_reply(&group, 1, "SET third 3", &Value::ok());
+    group.wait_for_reply(1, "SET third 3", &Value::ok());
     group.wait("the reason", |it| {
         tool(it, 1, &["history"]).contains("did not return within cluster-return-timeout")
     });
@@ -201,12 +201,7 @@ fn outgrow(group: &mut Cluster, primary: usize, small: usize) {
     let request = ["EVAL", fill, "0", &SESSIONS.to_string()];
     let reply = group.client(primary).call(&request).expect("a reply");
     assert!(!reply.is_error(), "{reply:?}");
-    wait_for_reply(
-        group,
-        small,
-        &format!("EXISTS s{SESSIONS}"),
-        &Value::Integer(1),
-    );
+    group.wait_for_reply(small, &format!("EXISTS s{SESSIONS}"), &Value::Integer(1));
     group.call_ok(small, "CONFIG SET maxmemory 6mb");
     group.wait("the defect", |it| {
         tool(it, primary, &["status"]).contains("smaller maxmemory")
@@ -215,7 +210,7 @@ fn outgrow(group: &mut Cluster, primary: usize, small: usize) {
 
 #[track_caller]
 fn assert_has_all_sessions(group: &Cluster, primary: usize) {
-    wait_for_reply(group, primary, "SET first 2", &Value::ok());
+    group.wait_for_reply(primary, "SET first 2", &Value::ok());
     assert_eq!(group.call(primary, "DBSIZE"), Value::Integer(SESSIONS + 1));
 }
 
@@ -288,7 +283,7 @@ fn in_durable_mode_a_fit_replica_is_preferred_to_one_with_an_unconfirmed_write()
     group.block_between([primary, fit], Port::Client, LinkFault::Silent);
     let mut client = group.client(primary);
     client.send(&["SET", "first", "1"]).expect("a connection");
-    wait_for_reply(&group, small, "EXISTS first", &Value::Integer(1));
+    group.wait_for_reply(small, "EXISTS first", &Value::Integer(1));
     group.kill(primary);
     assert_has_all_sessions(&group, fit);
 }
@@ -306,20 +301,20 @@ fn the_side_that_has_removed_a_forced_node_yields_to_it_and_quarantines_its_writ
     });
     let old = sole_primary(&group).expect("a primary");
     let forced = (old + 1) % 4;
-    wait_for_reply(&group, old, "SET k before", &Value::ok());
-    wait_for_reply(&group, forced, "GET k", &Value::bulk("before"));
+    group.wait_for_reply(old, "SET k before", &Value::ok());
+    group.wait_for_reply(forced, "GET k", &Value::bulk("before"));
     for warning in ["No quorum", "Quarantined", "generation"] {
         group.allow_warning(warning);
     }
     group.isolate(forced, LinkFault::Closed);
     let forget = format!("CLUSTER FORGET {}", group.id(forced));
-    wait_for_reply(&group, old, &forget, &Value::ok());
-    wait_for_reply(&group, forced, "CLUSTER FAILOVER TAKEOVER", &Value::ok());
-    wait_for_reply(&group, forced, "SET k forced", &Value::ok());
-    wait_for_reply(&group, old, "SET k majority", &Value::ok());
+    group.wait_for_reply(old, &forget, &Value::ok());
+    group.wait_for_reply(forced, "CLUSTER FAILOVER TAKEOVER", &Value::ok());
+    group.wait_for_reply(forced, "SET k forced", &Value::ok());
+    group.wait_for_reply(old, "SET k majority", &Value::ok());
     group.heal();
     for node in 0..4 {
-        wait_for_reply(&group, node, "GET k", &Value::bulk("forced"));
+        group.wait_for_reply(node, "GET k", &Value::bulk("forced"));
     }
     let files = group.call(old, "CLUSTER QUARANTINE LIST").elements();
     assert_eq!(files.map(|it| it.len()), Some(1));
@@ -337,7 +332,7 @@ fn remove_leaves_one_member_although_the_other_has_it_as_a_seed() {
         .client(primary)
         .call(&["EVAL", fill, "0"])
         .expect("a reply");
-    wait_for_reply(&group, replica, "DBSIZE", &Value::Integer(50_000));
+    group.wait_for_reply(replica, "DBSIZE", &Value::Integer(50_000));
     let output = tool(
         &group,
         primary,
@@ -345,7 +340,7 @@ fn remove_leaves_one_member_although_the_other_has_it_as_a_seed() {
     );
     assert_eq!(group.wait_for_exit(replica), Some(0), "{output}");
     assert_eq!(group.group_field(primary, "group_nodes"), "1", "{output}");
-    wait_for_reply(&group, primary, "SET k v", &Value::ok());
+    group.wait_for_reply(primary, "SET k v", &Value::ok());
 }
 
 fn copy_files(from: &Directory, to: &Directory) {
@@ -369,17 +364,17 @@ fn a_node_from_an_older_disk_rejoins_by_itself() {
     group.restart(restored).expect("the server starts");
     wait_until_healthy(&group);
     // A switchover adds entries to the Raft log, and the node has acknowledged them once it serves.
-    wait_for_reply(&group, restored, "REPLICAOF NO ONE", &Value::ok());
-    wait_for_reply(&group, restored, "SET later 1", &Value::ok());
+    group.wait_for_reply(restored, "REPLICAOF NO ONE", &Value::ok());
+    group.wait_for_reply(restored, "SET later 1", &Value::ok());
     wait_for_link(&group, primary, restored);
-    wait_for_reply(&group, primary, "REPLICAOF NO ONE", &Value::ok());
+    group.wait_for_reply(primary, "REPLICAOF NO ONE", &Value::ok());
     wait_for_link(&group, restored, primary);
 
     group.kill(restored);
     group.erase(restored).expect("the files can be removed");
     copy_files(&disk, group.dir(restored));
     group.restart(restored).expect("the server starts");
-    wait_for_reply(&group, restored, "GET later", &Value::bulk("1"));
+    group.wait_for_reply(restored, "GET later", &Value::bulk("1"));
     wait_until_healthy(&group);
 }
 
@@ -392,9 +387,9 @@ fn group_with_restored_primary() -> Cluster {
     [1, 0].into_iter().for_each(|node| stop(&mut group, node));
     copy_files(group.dir(0), &disk);
     group.restart(0).expect("the server starts");
-    wait_for_reply(&group, 0, "SET later 1", &Value::ok());
+    group.wait_for_reply(0, "SET later 1", &Value::ok());
     group.restart(1).expect("the server starts");
-    wait_for_reply(&group, 1, "GET later", &Value::bulk("1"));
+    group.wait_for_reply(1, "GET later", &Value::bulk("1"));
     wait_for_link(&group, 1, 0);
     [2, 1, 0]
         .into_iter()
@@ -410,8 +405,8 @@ fn a_restored_primary_yields_to_a_replica_that_has_started_before_it() {
     group.restart(1).expect("the server starts");
     group.wait("the replica to load", |it| field(it, 1, "loading") == "0");
     group.restart(0).expect("the server starts");
-    wait_for_reply(&group, 1, "SET later 2 XX", &Value::ok());
-    wait_for_reply(&group, 0, "GET later", &Value::bulk("2"));
+    group.wait_for_reply(1, "SET later 2 XX", &Value::ok());
+    group.wait_for_reply(0, "GET later", &Value::bulk("2"));
 }
 
 #[test]
@@ -420,9 +415,9 @@ fn a_replica_quarantines_what_a_restored_primary_that_already_serves_lacks() {
     for node in [2, 0] {
         group.restart(node).expect("the server starts");
     }
-    wait_for_reply(&group, 0, "SET other 1", &Value::ok());
+    group.wait_for_reply(0, "SET other 1", &Value::ok());
     group.restart(1).expect("the server starts");
-    wait_for_reply(&group, 1, "GET other", &Value::bulk("1"));
+    group.wait_for_reply(1, "GET other", &Value::bulk("1"));
     group.wait("status to name the quarantine", |it| {
         tool(it, 0, &["status"]).contains("almandine quarantine")
     });
@@ -452,10 +447,10 @@ fn a_pair_fails_over_by_force_in_both_directions_in_every_mode_and_persistence()
             let (mut pair, mut primary) = group(2, &[files, ["--ack-mode", mode]].concat());
             for turn in 1..=3 {
                 let (replica, count) = (1 - primary, Value::bulk(turn.to_string()));
-                wait_for_reply(&pair, primary, &format!("SET k {turn}"), &Value::ok());
-                wait_for_reply(&pair, replica, "GET k", &count);
+                pair.wait_for_reply(primary, &format!("SET k {turn}"), &Value::ok());
+                pair.wait_for_reply(replica, "GET k", &count);
                 pair.kill(primary);
-                wait_for_reply(&pair, replica, "CLUSTER FAILOVER FORCE", &Value::ok());
+                pair.wait_for_reply(replica, "CLUSTER FAILOVER FORCE", &Value::ok());
                 pair.restart(primary).expect("the server starts");
                 wait_for_link(&pair, primary, replica);
                 assert_eq!(pair.call(primary, "GET k"), count, "{mode} {files:?}");

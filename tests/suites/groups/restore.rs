@@ -62,8 +62,7 @@ fn expect_one_group(nodes: &[ServerProcess], members: &[Member]) {
 
 #[track_caller]
 fn wait_for_members(node: &ServerProcess, count: &str) {
-    let has_met = wait_until(TIMEOUT, || field(node, "group_nodes") == count);
-    assert!(has_met, "{}", node.log());
+    node.wait("the members", |it| field(it, "group_nodes") == count);
 }
 
 fn wipe(member: &Member) {

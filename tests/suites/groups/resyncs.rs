@@ -5,19 +5,13 @@ use almandine_tests::maintenance::{self, Options};
 use almandine_tests::process::{LinkFault, wait_for, wait_until};
 use almandine_tests::resp::{Value, info_field};
 
-use crate::groups::fixture::{TIMEOUT, group, wait_for_reply, wait_until_healthy};
+use crate::groups::fixture::{TIMEOUT, group, wait_until_healthy};
 
 const DURABLE: [&str; 4] = ["--appendonly", "yes", "--ack-mode", "durable"];
 
 fn field(group: &Cluster, node: usize, name: &str) -> String {
     let info = group.call(node, "INFO").text().unwrap_or_default();
     info_field(&info, name).unwrap_or_default().to_owned()
-}
-
-#[track_caller]
-fn wait_for_field(group: &Cluster, node: usize, name: &str, value: &str) {
-    let reached = wait_until(TIMEOUT, || field(group, node, name) == value);
-    assert!(reached, "{name} is not {value}\n{}", group.logs());
 }
 
 #[test]
@@ -42,9 +36,9 @@ fn restarting_all_nodes_at_once_needs_no_full_resync() {
     for args in [["--appendonly", "yes"], ["--save", "3600 1"]] {
         let (mut group, primary) = group(3, &args);
         group.allow_warning("the shard is left without a primary");
-        wait_for_reply(&group, primary, "SET k v", &Value::ok());
+        group.wait_for_reply(primary, "SET k v", &Value::ok());
         for node in 0..3 {
-            wait_for_reply(&group, node, "GET k", &Value::bulk("v"));
+            group.wait_for_reply(node, "GET k", &Value::bulk("v"));
         }
         for node in 0..3 {
             group
@@ -60,7 +54,7 @@ fn restarting_all_nodes_at_once_needs_no_full_resync() {
         }
         wait_until_healthy(&group);
         for node in 0..3 {
-            wait_for_reply(&group, node, "GET k", &Value::bulk("v"));
+            group.wait_for_reply(node, "GET k", &Value::bulk("v"));
             assert_eq!(field(&group, node, "sync_full"), "0", "{}", group.logs());
         }
     }
@@ -75,7 +69,7 @@ fn a_former_primary_undoes_only_the_writes_that_its_successor_lacks() {
     for round in 1..=2 {
         let old = wait_until_healthy(&group);
         let mut client = group.client(old);
-        wait_for_reply(&group, old, "SET k shared", &Value::ok());
+        group.wait_for_reply(old, "SET k shared", &Value::ok());
         let replies = client.pipeline(&[
             vec!["SELECT", "1"],
             vec!["INCR", "n"],
@@ -102,7 +96,7 @@ fn a_former_primary_undoes_only_the_writes_that_its_successor_lacks() {
         // Once from memory, and once from the truncated AOF.
         for _ in 0..2 {
             wait_until_healthy(&group);
-            wait_for_reply(&group, old, "GET after", &Value::bulk(round.to_string()));
+            group.wait_for_reply(old, "GET after", &Value::bulk(round.to_string()));
             let reads = [vec!["GET", "k"], vec!["SELECT", "1"], vec!["GET", "n"]];
             let replies = group.client(old).pipeline(&reads).expect("replies");
             assert_eq!(
@@ -126,7 +120,7 @@ fn a_former_primary_undoes_only_the_writes_that_its_successor_lacks() {
 #[test]
 fn a_slow_or_large_write_keeps_the_replicas_in_sync() {
     let (group, primary) = group(3, &[&DURABLE[..], &["--min-insync", "3"]].concat());
-    wait_for_field(&group, primary, "insync_replicas", "2");
+    group.wait_for_field(primary, "insync_replicas", "2");
     let mut client = group.client(primary);
     client.timeout(TIMEOUT);
     let large = "v".repeat(100 << 20);
@@ -154,12 +148,12 @@ fn a_slow_or_large_write_keeps_the_replicas_in_sync() {
 fn a_replica_that_shuts_down_or_is_killed_leaves_the_in_sync_set_at_once() {
     let (mut group, primary) = group(3, &[&DURABLE[..], &["--isr-timeout", "600000"]].concat());
     for signal in [libc::SIGTERM, libc::SIGKILL] {
-        wait_for_field(&group, primary, "insync_replicas", "2");
+        group.wait_for_field(primary, "insync_replicas", "2");
         let replica = (primary + 1) % 3;
         group.signal(replica, signal);
         group.wait_for_exit(replica);
-        wait_for_field(&group, primary, "insync_replicas", "1");
-        wait_for_reply(&group, primary, "SET k v", &Value::ok());
+        group.wait_for_field(primary, "insync_replicas", "1");
+        group.wait_for_reply(primary, "SET k v", &Value::ok());
         group.restart(replica).expect("the server starts");
     }
 }

@@ -6,7 +6,7 @@
 use almandine_tests::cluster::Cluster;
 use almandine_tests::resp::Value;
 
-use crate::groups::fixture::{READONLY, error, group, sole_primary, wait_for_reply};
+use crate::groups::fixture::{READONLY, error, group, sole_primary};
 
 const LIBRARY: &str = "#!lua name=lib\nredis.register_function{function_name='one', callback=function() return 1 end, flags={'no-writes'}}";
 
@@ -36,20 +36,15 @@ fn settings_survive_failover_restart_and_acl_load() {
     let load = ["CLUSTER", "SETTINGS", "FUNCTION", "LOAD", LIBRARY];
     assert_eq!(group.client(replica).call(&load).unwrap(), error(READONLY));
     assert_eq!(flatten(&group.client(old).call(&load).unwrap()), "lib");
-    wait_for_reply(&group, replica, "FCALL_RO one 0", &Value::Integer(1));
+    group.wait_for_reply(replica, "FCALL_RO one 0", &Value::Integer(1));
     group.call_ok(old, "FUNCTION FLUSH");
-    wait_for_reply(
-        &group,
-        replica,
-        "FCALL_RO one 0",
-        &error("ERR Function not found"),
-    );
+    group.wait_for_reply(replica, "FCALL_RO one 0", &error("ERR Function not found"));
 
     group.kill(old);
     group.wait("a promotion", |it| sole_primary(it).is_some());
     let primary = sole_primary(&group).expect("a primary");
     group.call_ok(primary, "AUTH app secret");
-    wait_for_reply(&group, primary, "FCALL_RO one 0", &Value::Integer(1));
+    group.wait_for_reply(primary, "FCALL_RO one 0", &Value::Integer(1));
     group.call_ok(primary, "CLUSTER SETTINGS ACL DELUSER former");
     group.call_ok(primary, "CLUSTER SETTINGS CONFIG SET ack-mode durable");
 
@@ -65,7 +60,7 @@ fn settings_survive_failover_restart_and_acl_load() {
     assert_eq!(text(&group, old, "CONFIG GET ack-mode"), "ack-mode durable");
     group.call_ok(old, "ACL LOAD");
     assert_eq!(text(&group, old, "ACL USERS"), "app default local");
-    wait_for_reply(&group, old, "FCALL_RO one 0", &Value::Integer(1));
+    group.wait_for_reply(old, "FCALL_RO one 0", &Value::Integer(1));
 }
 
 #[test]

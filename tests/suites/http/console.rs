@@ -148,27 +148,27 @@ fn console_and_status_name_the_same_tolerated_failures() {
     let mut group = start_group(2, &["--ack-mode", "durable", "--appendonly", "yes"]);
     let seeds = group.seeds();
     let viewer = group.add(&["--http-port", &port.to_string(), "--cluster-seeds", &seeds]);
-    let await_both = |group: &Cluster, part: &str| {
+    let wait_for_both = |group: &Cluster, part: &str| {
         wait_for_deployment(localhost(port), |it| {
             let shown = it["tolerance"].as_str().filter(|it| it.contains(part));
             shown.is_some_and(|it| run(group.port(viewer), "status").out.contains(it))
         });
     };
-    await_both(&group, "Survives the loss of any 1 node");
-    await_both(&group, "Failover keeps acknowledged writes");
+    wait_for_both(&group, "Survives the loss of any 1 node");
+    wait_for_both(&group, "Failover keeps acknowledged writes");
 
     let primary = with_role(&group, "master")[0];
     group.call_ok(primary, "CONFIG SET min-replicas-to-write 2");
-    await_both(&group, "needs 2 replicas to accept writes");
+    wait_for_both(&group, "needs 2 replicas to accept writes");
     group.call_ok(primary, "CONFIG SET min-replicas-to-write 0");
 
     let other = 1 - primary;
     group.call_ok(other, "CONFIG SET replica-priority 0");
     group.call_ok(viewer, "CONFIG SET cluster-replica-no-failover yes");
-    await_both(&group, "has 0 replicas that can take over");
+    wait_for_both(&group, "has 0 replicas that can take over");
     group.call_ok(viewer, "CONFIG SET cluster-replica-no-failover no");
     group.kill(other);
-    await_both(&group, "the quorum needs 2 of 3 voters, and has 2");
+    wait_for_both(&group, "the quorum needs 2 of 3 voters, and has 2");
 }
 
 #[test]

@@ -51,7 +51,11 @@ fn wait_for_big_keys(client: &mut Client, field: &str, expected: &[&str]) {
 }
 
 #[track_caller]
-fn wait_for(http: SocketAddr, login: &str, mut condition: impl FnMut(&Value) -> bool) -> Value {
+fn wait_for_diagnosis(
+    http: SocketAddr,
+    login: &str,
+    mut condition: impl FnMut(&Value) -> bool,
+) -> Value {
     let mut document = Value::Null;
     let holds = wait_until(TIMEOUT, || {
         let body = get(http, "/diagnosis.json", login).body;
@@ -172,13 +176,13 @@ fn the_owner_of_the_data_decides_what_each_viewer_sees() {
     // The viewer with all permissions goes first each time, so that a cache would hold its data.
     let mut as_ops = |rules: &str| {
         call(&mut primary, &format!("ACL SETUSER ops {rules}"));
-        wait_for(http, ROOT, |it| {
+        wait_for_diagnosis(http, ROOT, |it| {
             call(&mut primary, "STRLEN private");
             column(it, "big_keys", "key") == ["private", "app:big"]
                 && column(it, "hot_keys", "key").contains(&"private")
                 && column(it, "clients", "name").contains(&"stalled")
         });
-        wait_for(http, OPS, |it| it["nodes"][0]["outcome"] != "no_reply")
+        wait_for_diagnosis(http, OPS, |it| it["nodes"][0]["outcome"] != "no_reply")
     };
     for rules in [
         "reset",
@@ -219,12 +223,12 @@ fn big_keys_of_all_shards_are_merged_and_a_lost_shard_is_named() {
         let line = format!("SETRANGE {key} {} x", 10_000 << node);
         call(&mut cluster.client(node), &line);
     }
-    wait_for(http, "", |it| {
+    wait_for_diagnosis(http, "", |it| {
         column(it, "big_keys", "key") == ["a", "c", "b"]
     });
     let lost = cluster.host_port(1);
     cluster.kill(1);
-    let seen = wait_for(http, "", |it| column(it, "big_keys", "key") == ["a", "b"]);
+    let seen = wait_for_diagnosis(http, "", |it| column(it, "big_keys", "key") == ["a", "b"]);
     let nodes = seen["nodes"].as_array().expect("a list");
     let is_named = |it: &Value| it["node"] == *lost && it["outcome"] == "no_reply";
     assert!(nodes.iter().any(is_named), "{seen}");
@@ -235,11 +239,11 @@ fn big_keys_come_from_the_new_primary_after_a_switchover() {
     let (cluster, ports) = cluster();
     let http = localhost(ports[2]);
     call(&mut cluster.client(0), "SETRANGE big 100000 x");
-    wait_for(http, "", |it| {
+    wait_for_diagnosis(http, "", |it| {
         column(it, "big_keys", "node") == [cluster.host_port(0)]
     });
     cluster.call_ok(1, "CLUSTER FAILOVER");
-    wait_for(http, "", |it| {
+    wait_for_diagnosis(http, "", |it| {
         column(it, "big_keys", "node") == [cluster.host_port(1)]
     });
 }
@@ -303,7 +307,7 @@ fn measuring_leaves_cold_values_access_counters_and_hotkeys_sessions_alone() {
     let before = state();
     assert!(before.0.contains("tier_keys:1"), "{before:?}");
     wait_for_big_keys(client, "cold", &["1"]);
-    let seen = wait_for(node.http, "", |it| {
+    let seen = wait_for_diagnosis(node.http, "", |it| {
         column(it, "big_keys", "key") == ["cold"]
     });
     assert_eq!(seen["big_keys"][0]["is_cold"], true);

@@ -6,7 +6,7 @@ use almandine_storage::Rng;
 use almandine_tests::process::ServerProcess;
 use almandine_tests::seed;
 
-use super::{figure, ok, peak_resident, reply, scale, send, start, until};
+use super::{figure, ok, peak_resident, reply, scale, send, start};
 use crate::fixture::{port, run};
 
 const TYPES: usize = 9;
@@ -58,7 +58,7 @@ fn memory_is_compacted_when_that_is_enabled_or_requested() {
         assert!(waste(&node) > empty + (120 << 20));
         assert_eq!(figure(&node, "active_defrag_hits"), 0);
         ok(&node, trigger);
-        until(&node, || waste(&node) < empty + (40 << 20));
+        node.wait("compaction", |_| waste(&node) < empty + (40 << 20));
         assert_eq!(contents(), before);
     }
 }
@@ -71,7 +71,9 @@ fn resident_memory_stays_near_the_limit_while_sizes_types_and_ttls_shift() {
     let mut primary = start(&args);
     primary.allow_lost_links();
     let replica = start(&format!("{args} --replicaof 127.0.0.1 {}", port(&primary)));
-    until(&primary, || ok(&primary, "WAIT 1 100").integer() == Some(1));
+    primary.wait("the replica", |_| {
+        ok(&primary, "WAIT 1 100").integer() == Some(1)
+    });
     let nodes = [&primary, &replica];
     // The rules are for gigabytes, next to which the code and the buffers of a node are small.
     let fixed = if limit < 1 << 30 { 96 << 20 } else { 0 };
@@ -117,7 +119,9 @@ fn resident_memory_stays_near_the_limit_while_sizes_types_and_ttls_shift() {
     }
     for node in nodes {
         assert!(peak_resident(node) <= limit * 3 / 2 + fixed);
-        until(node, || node.resident_bytes() <= limit * 5 / 4 + fixed);
+        node.wait("a smaller resident size", |_| {
+            node.resident_bytes() <= limit * 5 / 4 + fixed
+        });
     }
     eprintln!("{}", run(port(&primary), "verify").success());
 }

@@ -3,7 +3,7 @@
 use almandine_storage::Rng;
 use almandine_tests::process::{Directory, ServerProcess, TestNode, Tool};
 
-use super::{figure, ok, send, start, until};
+use super::{figure, ok, send, start};
 use crate::fixture::{digest, path, port, run, start_cluster, start_group, total_keys, with_role};
 
 /// They take 31 MiB when they are plain.
@@ -47,7 +47,9 @@ fn filled(args: &str) -> TestNode {
 fn assert_fits(node: &ServerProcess) {
     assert_eq!(ok(node, "DBSIZE").integer(), Some(KEYS as i64));
     assert_eq!(figure(node, "evicted_keys"), 0);
-    until(node, || figure(node, "used_memory") < 17 << 20);
+    node.wait("the data to shrink", |_| {
+        figure(node, "used_memory") < 17 << 20
+    });
     assert!(figure(node, "used_memory_peak") < 26 << 20);
 }
 
@@ -61,7 +63,9 @@ fn a_node_compresses_before_it_refuses_or_evicts() {
 #[test]
 fn a_training_evicts_no_keys() {
     let node = filled("--maxmemory-policy allkeys-lru");
-    until(&node, || figure(&node, "compressed_values") == KEYS as u64);
+    node.wait("compression", |_| {
+        figure(&node, "compressed_values") == KEYS as u64
+    });
     // The new values fit even if they stay plain, but not together with a training.
     let limit = figure(&node, "used_memory") + 2_500_000;
     ok(&node, &format!("CONFIG SET maxmemory {limit}"));
@@ -71,7 +75,7 @@ fn a_training_evicts_no_keys() {
             &format!("SET new{number} {}", record_of_kind(2, number)),
         );
     }
-    until(&node, || {
+    node.wait("compression of the new values", |_| {
         figure(&node, "compressed_values") == KEYS as u64 + 1500
     });
     assert_eq!(figure(&node, "compression_dictionaries"), 2);
@@ -130,7 +134,9 @@ fn the_node_comes_to_rest_once_compression_has_ended_a_shortage() {
         &format!("CONFIG SET maxmemory {limit} value-compression yes"),
     );
     // Only the sweep for idle values, which follows that for memory, compresses them all.
-    until(&node, || figure(&node, "compressed_values") == KEYS as u64);
+    node.wait("compression", |_| {
+        figure(&node, "compressed_values") == KEYS as u64
+    });
 }
 
 #[test]
@@ -140,7 +146,9 @@ fn idle_values_shrink_and_reading_them_all_leaves_them_compressed() {
     let usage = || ok(&node, "MEMORY USAGE {key}0").integer().expect("a size");
     let (plain, plain_usage, expected) = (figure(&node, "used_memory"), usage(), digest(&node));
     ok(&node, "CONFIG SET value-compression yes");
-    until(&node, || figure(&node, "compressed_values") == KEYS as u64);
+    node.wait("compression", |_| {
+        figure(&node, "compressed_values") == KEYS as u64
+    });
     assert!(figure(&node, "used_memory") < plain / 3 && usage() < plain_usage / 3);
     assert!(figure(&node, "compression_saved_bytes") > plain / 2);
 
@@ -154,7 +162,9 @@ fn idle_values_shrink_and_reading_them_all_leaves_them_compressed() {
     assert_eq!(digest(&node), expected);
 
     ok(&node, "FLUSHALL SYNC");
-    until(&node, || figure(&node, "compression_dictionaries") == 0);
+    node.wait("the release of the dictionaries", |_| {
+        figure(&node, "compression_dictionaries") == 0
+    });
 }
 
 #[test]
@@ -166,7 +176,7 @@ fn a_restart_compresses_a_snapshot_and_an_aof_while_it_loads() {
             ok(&node, "SAVE");
         }
         node.restart(&[]);
-        until(&node, || figure(&node, "loading") == 0);
+        node.wait("the load", |_| figure(&node, "loading") == 0);
         assert_fits(&node);
         assert_eq!(digest(&node), expected);
     }
@@ -181,7 +191,9 @@ fn a_full_resync_compresses_while_it_loads() {
     ));
     primary.allow_lost_links();
     replica.allow_lost_links();
-    until(&replica, || figure(&replica, "compressed_values") > 0);
+    replica.wait("compression on the replica", |_| {
+        figure(&replica, "compressed_values") > 0
+    });
     assert_eq!(digest(&replica), digest(&primary));
     assert_fits(&replica);
 }
@@ -252,5 +264,7 @@ fn the_tier_stores_values_compressed() {
         assert_eq!(value.text(), Some(record(number)));
     }
     ok(&node, "FLUSHALL SYNC");
-    until(&node, || figure(&node, "compression_dictionaries") == 0);
+    node.wait("the release of the dictionaries", |_| {
+        figure(&node, "compression_dictionaries") == 0
+    });
 }

@@ -2,7 +2,7 @@
 
 use almandine_tests::process::ServerProcess;
 
-use super::{figure, ok, reply, send, start, until};
+use super::{figure, ok, reply, send, start};
 use crate::fixture::port;
 
 fn documents(node: &ServerProcess) -> Option<i64> {
@@ -30,7 +30,7 @@ fn a_new_ttl_of_a_cold_document_reaches_the_index_without_a_read() {
     ] {
         ok(&node, line);
     }
-    until(&node, || documents(&node) == Some(1));
+    node.wait("the document", |_| documents(&node) == Some(1));
     assert_eq!(figure(&node, "tier_reads"), reads);
 }
 
@@ -47,7 +47,9 @@ fn an_index_that_does_not_fit_fails_until_there_is_memory_for_it() {
         node.allow_warning("cannot be built within maxmemory");
     }
     let primary = &nodes[1];
-    until(primary, || ok(primary, "WAIT 1 100").integer() == Some(1));
+    primary.wait("the replica", |_| {
+        ok(primary, "WAIT 1 100").integer() == Some(1)
+    });
     send(
         primary,
         (0..14_000).map(|key| format!("HSET {key} v {key:A<3072}")),
@@ -57,7 +59,9 @@ fn an_index_that_does_not_fit_fails_until_there_is_memory_for_it() {
         "FT.CREATE index SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 768 DISTANCE_METRIC L2",
     );
     for node in &nodes {
-        until(node, || figure(node, "search_indexes_failed") == 1);
+        node.wait("the index to fail", |_| {
+            figure(node, "search_indexes_failed") == 1
+        });
         assert!(figure(node, "search_index_bytes") < 1 << 20);
         assert!(
             reply(node, "FT.SEARCH index *")
@@ -69,9 +73,9 @@ fn an_index_that_does_not_fit_fails_until_there_is_memory_for_it() {
     ok(primary, "DEL 0");
     let replica = &nodes[0];
     ok(replica, "CONFIG SET maxmemory 256mb");
-    until(replica, || documents(replica) == Some(13_999));
+    replica.wait("the documents", |_| documents(replica) == Some(13_999));
     send(primary, (0..10_000).map(|key| format!("DEL {key}")));
-    until(primary, || documents(primary) == Some(4000));
+    primary.wait("the documents", |_| documents(primary) == Some(4000));
 }
 
 #[test]
@@ -94,7 +98,7 @@ fn other_clients_are_served_while_a_read_waits_for_expired_members() {
     // A tick ends this wait, and notices the members.
     ok(&node, "BLPOP nothing 0.02");
     reader.send(&["ZCARD", "z"]).expect("a connection");
-    until(&node, || {
+    node.wait("the expiry to start", |_| {
         (1..MEMBERS).contains(&figure(&node, "expired_subkeys"))
     });
     assert_eq!(reader.receive().expect("a reply").integer(), Some(1));

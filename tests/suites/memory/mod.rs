@@ -50,16 +50,6 @@ fn send(node: &ServerProcess, mut lines: impl Iterator<Item = String>) {
     }
 }
 
-#[track_caller]
-fn until(node: &ServerProcess, mut condition: impl FnMut() -> bool) {
-    let met = wait_for(TIMEOUT, || condition().then_some(()));
-    assert!(
-        met.is_some(),
-        "{}",
-        ok(node, "INFO").text().unwrap_or_default()
-    );
-}
-
 fn peak_resident(node: &ServerProcess) -> u64 {
     let status =
         std::fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("the node runs");

@@ -6,7 +6,7 @@ use almandine_tests::cluster::Cluster;
 use almandine_tests::process::ServerProcess;
 use almandine_tests::resp::Value;
 
-use super::{TIMEOUT, figure, ok, peak_resident, reply, scale, send, start, until};
+use super::{TIMEOUT, figure, ok, peak_resident, reply, scale, send, start};
 use crate::fixture::{join, run, start_cluster, start_group, wait_until_healthy, with_role};
 
 const JOB_BYTES: u64 = 1000;
@@ -120,7 +120,7 @@ fn a_list_and_a_stream_keep_their_order_through_a_restart_a_resync_and_a_failove
     check(&group, "restarted, resynced and half drained");
     group.kill(primary);
     let successor = 1 - primary;
-    until(group.node(successor), || {
+    group.node(successor).wait("the promotion", |_| {
         reply(group.node(successor), "DEL probe")
             .integer()
             .is_some()
@@ -128,7 +128,7 @@ fn a_list_and_a_stream_keep_their_order_through_a_restart_a_resync_and_a_failove
     group.restart(primary).expect("the node starts");
     drain(group.node(successor), jobs / 2..jobs);
     assert_eq!(figure(group.node(successor), "tier_keys"), 0);
-    until(group.node(successor), || {
+    group.node(successor).wait("the release of the parts", |_| {
         figure(group.node(successor), "tier_parts") == 0
     });
     check(&group, "failed over and drained");
@@ -171,13 +171,13 @@ fn queues_in_the_tier_move_to_another_shard_while_they_grow() {
     wait_until_healthy(cluster.port(0), 2);
     cluster.call_ok(0, "CLUSTER LAYOUT SET SHARDS 2 REPLICAS 0");
     let mut added = 0;
-    until(cluster.node(0), || {
+    cluster.node(0).wait("a write", |_| {
         let reply = reply(cluster.node(0), "RPUSH {a}list late");
         added += i64::from(!reply.is_error());
         reply.text().is_some_and(|text| text.starts_with("MOVED"))
     });
     let target = cluster.node(target);
-    until(target, || {
+    target.wait("the whole list", |_| {
         reply(target, "LLEN {a}list").integer() == Some(40_000 + added)
     });
     drain(target, 0..40_000);
@@ -192,7 +192,7 @@ fn a_copy_of_a_queue_takes_the_space_that_it_needs_after_a_restart() {
         ok(&node, &format!("RENAME {key} {key}:original"));
         ok(&node, &format!("COPY {key}:original {key}"));
     }
-    until(&node, || {
+    node.wait("the spill", |_| {
         figure(&node, "tier_used_bytes") > 100_000 * JOB_BYTES
     });
     drain(&node, 0..30_000);

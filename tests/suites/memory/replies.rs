@@ -3,7 +3,7 @@
 use almandine_tests::process::{ServerProcess, TestNode};
 use almandine_tests::resp::{Client, ClientError, Value};
 
-use super::{figure, ok, peak_resident, send, until};
+use super::{figure, ok, peak_resident, send};
 use crate::fixture::TIMEOUT;
 
 const MIB: u64 = 1 << 20;
@@ -86,7 +86,7 @@ fn a_reply_stops_growing_at_the_limit_of_its_client() {
         let before = peak_resident(&node);
         for (count, lines) in (1..).zip(&requests) {
             assert!(run(&mut node.client(), lines).is_none(), "{lines:.80}");
-            until(&node, || figure(&node, counter) == count);
+            node.wait("the counter", |_| figure(&node, counter) == count);
             let growth = peak_resident(&node) - before;
             assert!(growth < 48 * MIB, "{lines:.80}: {growth} bytes");
         }
@@ -130,7 +130,9 @@ fn a_blocked_client_is_closed_instead_of_getting_a_part_of_its_reply() {
     let request = ["XREAD", "BLOCK", "0", "STREAMS"].into_iter();
     let request = request.chain(["later"; 500]).chain(["0"; 500]);
     client.send(&Vec::from_iter(request)).expect("a connection");
-    until(&node, || figure(&node, "blocked_clients") == 1);
+    node.wait("the blocked client", |_| {
+        figure(&node, "blocked_clients") == 1
+    });
     ok(&node, "RENAME stream later");
     assert_eq!(client.until_closed().ok(), Some(Vec::new()));
 }

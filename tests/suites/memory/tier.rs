@@ -3,7 +3,7 @@
 use almandine_tests::process::{Directory, TestNode};
 use almandine_tests::resp::Value;
 
-use super::{figure, ok, reply, send, start, until};
+use super::{figure, ok, reply, send, start};
 
 fn filled(policy: &str, keys: usize, bytes: usize) -> TestNode {
     let node = start(&format!(
@@ -102,12 +102,14 @@ fn an_exhaustion_ends_below_the_limit_once_values_can_move() {
         );
     }
     ok(&node, "CONFIG SET maxmemory 32mb");
-    until(&node, || figure(&node, "tier_exhausted") == 1);
+    node.wait("a full tier", |_| figure(&node, "tier_exhausted") == 1);
     // Less than a sixteenth is free, and no write exceeds the limit.
     let limit = figure(&node, "used_memory") * 33 / 32;
     ok(&node, &format!("CONFIG SET maxmemory {limit}"));
     for key in 0..100 {
         ok(&node, &format!("SET {key} {value}"));
     }
-    until(&node, || figure(&node, "tier_exhausted") == 0);
+    node.wait("free space in the tier", |_| {
+        figure(&node, "tier_exhausted") == 0
+    });
 }

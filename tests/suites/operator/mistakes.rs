@@ -10,6 +10,7 @@ use almandine_probe::free_port;
 use almandine_storage::Rng;
 use almandine_tests::authority::CertificateAuthority;
 use almandine_tests::cluster::{Cluster, ClusterMode, Plan, Port};
+use almandine_tests::process::wait_with;
 use almandine_tests::process::{LinkFault, Output, wait_for};
 use almandine_tests::resp::{Client, Value, info_field};
 use almandine_tests::seed;
@@ -156,12 +157,12 @@ impl Group {
             primary: 0,
             password: "old",
         };
-        group.until("a healthy group", |it| {
+        group.wait("a healthy group", |it| {
             let status = it.tool(0, "status").out;
             (status.starts_with("healthy") && status.contains("Survives the loss")).then_some(())
         });
-        group.primary = group.until("a first write", |it| it.writable("SET data kept"));
-        group.until("replication", |it| {
+        group.primary = group.wait("a first write", |it| it.writable("SET data kept"));
+        group.wait("replication", |it| {
             (0..3)
                 .all(|node| it.ask(node, "GET data") == Value::bulk("kept"))
                 .then_some(())
@@ -170,20 +171,16 @@ impl Group {
     }
 
     #[track_caller]
-    fn until<T>(&self, goal: &str, probe: impl Fn(&Group) -> Option<T>) -> T {
-        let Some(found) = wait_for(TIMEOUT, || probe(self)) else {
-            let status = self
-                .nodes
-                .running()
-                .into_iter()
-                .map(|it| self.tool(it, "status").out);
-            panic!(
-                "no {goal}\n{}\n{}",
-                status.collect::<String>(),
-                self.nodes.logs()
-            )
-        };
-        found
+    fn wait<T>(&self, goal: &str, probe: impl Fn(&Group) -> Option<T>) -> T {
+        wait_with(
+            goal,
+            || probe(self),
+            || {
+                let running = self.nodes.running().into_iter();
+                let statuses = String::from_iter(running.map(|it| self.tool(it, "status").out));
+                format!("{statuses}\n{}", self.nodes.logs())
+            },
+        )
     }
 
     fn tool(&self, node: usize, line: &str) -> Output {
@@ -290,7 +287,7 @@ impl Group {
             format!("CONFIG SET cluster-announce-port {port} cluster-announce-tls-port {port}");
         self.change(replica, &line);
         // The announcement is committed after the reply.
-        self.until("new address", |it| {
+        self.wait("new address", |it| {
             let members = it
                 .ask(it.primary, "CLUSTER VOTERS")
                 .elements()?
@@ -342,11 +339,11 @@ impl Group {
     fn survives(&mut self, victim: usize) {
         eprintln!("healthy; killing node {victim}");
         self.nodes.kill(victim);
-        let primary = self.until("write after the kill", |it| it.writable("SET later 1"));
+        let primary = self.wait("write after the kill", |it| it.writable("SET later 1"));
         assert_eq!(self.ask(primary, "GET data"), Value::bulk("kept"));
         if self.mode == ClusterMode::Cluster {
             let replica = 3 - victim - primary;
-            self.until("redirect that works", |it| {
+            self.wait("redirect that works", |it| {
                 let redirect = it.ask(replica, "SET later 2").text()?;
                 let address = redirect.rsplit(' ').next()?.parse().ok()?;
                 it.send(address, "SET later 2")
@@ -398,7 +395,7 @@ fn check(mode: ClusterMode, slips: &[Slip]) {
         applied.sort_by_key(|it| !matches!(it, Slip::AnnouncedAddress));
         applied.iter().for_each(|&it| group.apply(it, &mut rng));
         // On a busy host, a first report may name only a check that has timed out.
-        let is_healthy = group.until("verdict", |it| {
+        let is_healthy = group.wait("verdict", |it| {
             let status = it.tool(it.primary, "status");
             let is_named = applied
                 .iter()
@@ -457,10 +454,10 @@ fn status_is_not_healthy_right_after_an_acl_rule_has_changed_on_one_node() {
         group.change(node, "ACL SETUSER default -set");
         let first = status();
         assert!(first.starts_with("degraded"), "{first}");
-        group.until("report of the rule", |_| {
+        group.wait("report of the rule", |_| {
             status().find("other passwords or ACL rules")
         });
         group.change(node, "ACL SETUSER default +@all");
-        group.until("repair", |_| status().starts_with("healthy").then_some(()));
+        group.wait("repair", |_| status().starts_with("healthy").then_some(()));
     }
 }

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::thread;
 use std::time::Duration;
 
+use almandine_tests::process::wait_for_info;
 use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, wait_until};
 use almandine_tests::resp::{Client, Value, info_field};
 use almandine_tests::sys;
@@ -139,17 +140,6 @@ fn recovers_from_file_size_limit() {
             sys::change_file_limit(node.pid(), u64::MAX).expect("the limit can be raised");
         });
     }
-}
-
-/// Waits until INFO persistence contains all of `texts`.
-#[track_caller]
-fn wait_for_info(client: &mut Client, texts: &[&str]) {
-    let reached = wait_until(TIMEOUT, || {
-        let info = client.call(&["INFO", "persistence"]).ok();
-        let info = info.and_then(|info| info.text()).unwrap_or_default();
-        texts.iter().all(|text| info.contains(text))
-    });
-    assert!(reached, "INFO does not contain {texts:?}");
 }
 
 /// Writes twice as much data as fits on the disk. Returns the number of elements.

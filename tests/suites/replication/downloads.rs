@@ -94,15 +94,6 @@ fn ok(node: &TestNode, line: &str) {
     assert!(!client.line(line).expect("a reply").is_error(), "{line}");
 }
 
-#[track_caller]
-fn wait_for_log(node: &TestNode, text: &str) {
-    assert!(
-        wait_until(TIMEOUT, || node.log().contains(text)),
-        "{}",
-        node.log()
-    );
-}
-
 fn sync_replica(primary: &TestNode) {
     let replica = TestNode::start();
     replicate_from(&replica, primary.address());
@@ -172,7 +163,7 @@ fn a_download_that_cannot_be_spilled_gives_way() {
         need(&node);
         assert!(download.finish().is_none(), "case {index}");
     }
-    wait_for_log(&node, "blocks other work");
+    node.wait_for_log("blocks other work");
 }
 
 #[test]
@@ -189,7 +180,7 @@ fn a_download_that_cannot_be_spilled_outlasts_a_save_point() {
     .parse()
     .is_ok_and(|seconds: i64| seconds >= 3)));
     download.assert_complete();
-    wait_for_log(&node, "Background saving terminated with success");
+    node.wait_for_log("Background saving terminated with success");
 }
 
 #[test]
@@ -205,7 +196,7 @@ fn a_download_returns_the_space_that_the_aof_needs() {
     for letter in ['b', 'c', 'd'] {
         fill(&node, "key", letter);
     }
-    wait_for_log(&node, "needs the disk space");
+    node.wait_for_log("needs the disk space");
     assert!(download.finish().is_none());
 }
 
@@ -218,11 +209,11 @@ fn a_stalled_recorder_returns_the_space_of_replaced_aof_files() {
     let id = field(&mut node.client(), "master_replid");
     let mut recorder = TcpStream::connect(node.address()).expect("a connection");
     write!(recorder, "REPLCONF capa recorder\r\nPSYNC {id} 1\r\n").expect("the requests are sent");
-    wait_for_log(&node, "Partial resynchronization request accepted");
+    node.wait_for_log("Partial resynchronization request accepted");
     fill(&node, "key", 'b');
     rewrite(&node);
     fill(&node, "key", 'c');
-    wait_for_log(&node, "needs the disk space");
+    node.wait_for_log("needs the disk space");
     assert!(wait_until(TIMEOUT, || free_space(&dir.path(""))
         .expect("a volume")
         > 60_000_000));
@@ -237,5 +228,5 @@ fn a_download_is_no_replica_for_a_failover_or_a_shutdown() {
     assert_eq!(field(&mut client, "connected_slaves"), "1");
     assert!(client.line("FAILOVER").expect("a reply").is_error());
     assert!(client.line("SHUTDOWN SAVE").is_err());
-    wait_for_log(&node, "ready to exit");
+    node.wait_for_log("ready to exit");
 }

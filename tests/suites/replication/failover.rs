@@ -58,7 +58,7 @@ impl Writers {
     }
 
     #[track_caller]
-    fn wait_for(&self, writes: u64) {
+    fn wait_for_writes(&self, writes: u64) {
         let reached = wait_until(TIMEOUT, || {
             self.acknowledged.load(Ordering::Relaxed) >= writes
         });
@@ -119,7 +119,7 @@ fn start(peer: Server) -> ServerProcess {
 #[track_caller]
 fn hand_over(old: &ServerProcess, new: &ServerProcess, command: &str, name: &str) {
     let writers = Writers::start(old.address(), name);
-    writers.wait_for(WRITES_BEFORE);
+    writers.wait_for_writes(WRITES_BEFORE);
     let mut client = old.client();
     assert_eq!(
         client.line(command).expect("OK").text().as_deref(),
@@ -162,7 +162,7 @@ fn switchover_and_back_loses_no_write() {
     let port = one.address().port();
     let command = format!("FAILOVER TO 127.0.0.1 {port} TIMEOUT 60000");
     let writers = Writers::start(other.address(), "second");
-    writers.wait_for(WRITES_BEFORE);
+    writers.wait_for_writes(WRITES_BEFORE);
     assert_eq!(call(&other, &command), "OK");
     let is_back = wait_until(TIMEOUT, || {
         role(&one) == "master" && role(&other) == "slave"
@@ -218,7 +218,7 @@ fn switchover_to_peers_and_back() {
         wait_for_replica(&ours, &theirs);
         hand_over(&ours, &theirs, "FAILOVER TIMEOUT 60000", "ours");
         let writers = Writers::start(theirs.address(), "theirs");
-        writers.wait_for(WRITES_BEFORE);
+        writers.wait_for_writes(WRITES_BEFORE);
         let command = format!("FAILOVER TO 127.0.0.1 {}", ours.address().port());
         assert_eq!(call(&theirs, &command), "OK");
         let is_back = wait_until(TIMEOUT, || {

@@ -55,10 +55,9 @@ pub(crate) fn replicate_through_proxy(primary: &mut TestNode, replica: &mut Test
 /// Waits until the link of `replica` is up.
 #[track_caller]
 pub(crate) fn wait_for_link(replica: &ServerProcess) {
-    let is_up = wait_until(TIMEOUT, || {
-        field(&mut replica.client(), "master_link_status") == "up"
+    replica.wait("the link", |it| {
+        field(&mut it.client(), "master_link_status") == "up"
     });
-    assert!(is_up, "the link is down; replica log:\n{}", replica.log());
 }
 
 /// Waits until `replica` has everything that `primary` has, which must not be written to meanwhile.

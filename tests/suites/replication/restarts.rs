@@ -97,12 +97,11 @@ fn lagging_replica_catches_up_after_primary_is_killed() {
 /// Returns the time from now until replication has resumed.
 fn wait_until_resumed(primary: &ServerProcess, replica: &ServerProcess, syncs_before: i64) {
     let (mut primary_client, mut replica_client) = (primary.client(), replica.client());
-    let has_resumed = wait_until(TIMEOUT, || {
+    replica.wait("a partial resync", |_| {
         field(&mut replica_client, "master_link_status") == "up"
             && field(&mut primary_client, "slave0").contains("state=online")
             && full_and_partial_syncs(primary).1 > syncs_before
     });
-    assert!(has_resumed, "replica log:\n{}", replica.log());
 }
 
 #[test]

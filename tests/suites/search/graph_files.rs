@@ -27,9 +27,9 @@ fn writes(numbers: Range<usize>) -> Vec<Vec<String>> {
 }
 
 fn wait_for_graph(node: &ServerProcess) {
-    assert!(wait_until(TIMEOUT, || gauge(node, "indexes_building")
-        + gauge(node, "unlinked_vectors")
-        == 0));
+    node.wait("the graph", |it| {
+        gauge(it, "indexes_building") + gauge(it, "unlinked_vectors") == 0
+    });
 }
 
 fn build(node: &ServerProcess, numbers: Range<usize>) {
@@ -48,15 +48,6 @@ fn wait_for_file(node: &ServerProcess, dir: &str) -> PathBuf {
     };
     assert!(wait_until(TIMEOUT, || find().is_some()), "{}", node.log());
     find().expect("the file stays")
-}
-
-#[track_caller]
-fn wait_for_log(node: &ServerProcess, text: &str) {
-    assert!(
-        wait_until(TIMEOUT, || node.log().contains(text)),
-        "{}",
-        node.log()
-    );
 }
 
 fn shut_down(node: &mut ServerProcess) {
@@ -81,7 +72,7 @@ fn a_graph_survives_a_shutdown_and_a_damaged_or_stale_file_is_rebuilt() {
     let file = wait_for_file(&node, SNAPSHOT_GRAPHS);
     let intact = fs::read(&file).expect("a readable file");
     node.restart(&[]);
-    wait_for_log(&node, "adopted=2000 missing=0 unlinked=0");
+    node.wait_for_log("adopted=2000 missing=0 unlinked=0");
     assert_finds(&node, 0..COUNT);
 
     assert_eq!(ask(&node, "FLUSHALL"), "OK");
@@ -97,7 +88,7 @@ fn a_graph_survives_a_shutdown_and_a_damaged_or_stale_file_is_rebuilt() {
         node.allow_warning(reason);
         fs::write(&file, &bytes).expect("a writable file");
         node.restart(&[]);
-        wait_for_log(&node, reason);
+        node.wait_for_log(reason);
         assert_finds(&node, COUNT..2 * COUNT);
         wait_for_graph(&node);
         assert_finds(&node, COUNT..2 * COUNT);
@@ -116,7 +107,7 @@ fn a_deleted_file_returns_and_serves_after_a_kill_with_only_an_aof() {
     node.kill();
     fs::write(file.with_file_name("temp-graph"), "torn").expect("a writable directory");
     node.restart(&[]);
-    wait_for_log(&node, RESTORED);
+    node.wait_for_log(RESTORED);
     assert_finds(&node, 3..COUNT);
     assert_finds(&node, 9000..9001);
     assert_eq!(ask(&node, "FT.DROPINDEX i"), "OK");
@@ -141,7 +132,7 @@ fn a_replica_uses_its_file_after_a_full_resync() {
         ),
         "OK"
     );
-    wait_for_log(&replica, RESTORED);
+    replica.wait_for_log(RESTORED);
     assert_finds(&replica, 0..COUNT);
     shut_down(&mut replica);
 }
@@ -159,7 +150,7 @@ fn the_primaries_and_replicas_of_a_cluster_restore_their_graphs() {
         wait_for_file(nodes.node(number), AOF_GRAPHS);
         nodes.kill(number);
         nodes.restart(number).expect("a restart");
-        wait_for_log(nodes.node(number), RESTORED);
+        nodes.node(number).wait_for_log(RESTORED);
         wait_until_healthy(nodes.port(1), 4);
     }
     assert_finds(nodes.node(0), 0..COUNT);
@@ -190,7 +181,7 @@ fn a_failure_to_write_graph_files_affects_neither_saves_nor_writes() {
     let obstacle = node.dir().join(SNAPSHOT_GRAPHS);
     fs::write(&obstacle, "").expect("a writable directory");
     build(&node, 0..300);
-    wait_for_log(&node, "Cannot update the graph files");
+    node.wait_for_log("Cannot update the graph files");
     assert_eq!([ask(&node, "SET a 1"), ask(&node, "SAVE")], ["OK"; 2]);
     fs::remove_file(obstacle).expect("a removable file");
     shut_down(&mut node);

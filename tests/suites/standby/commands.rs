@@ -7,9 +7,9 @@ use crate::fixture::{assert_refused, path, run, wait_for_status, wait_until_heal
 
 /// Repeats a subcommand until it prints `text`, because a busy host can interrupt the contact between the sites.
 #[track_caller]
-fn await_output(site: &Site, line: &str, text: &str) -> String {
+fn wait_for_output(site: &Site, line: &str, text: &str) -> String {
     let mut printed = String::new();
-    site.await_that(line, || {
+    site.wait(line, |_| {
         let output = run(site.port(site.running()[0]), line);
         printed = output.out + &output.err;
         eprintln!("$ {line}\n{printed}");
@@ -21,7 +21,7 @@ fn await_output(site: &Site, line: &str, text: &str) -> String {
 #[track_caller]
 fn follow(standby: &Site, source: &Site) {
     let line = format!("standby follow --from {}", source.host_port(0));
-    await_output(standby, &line, "This site follows");
+    wait_for_output(standby, &line, "This site follows");
 }
 
 #[test]
@@ -32,25 +32,25 @@ fn group_is_followed_switched_and_promoted() {
     assert_refused(east.port(0), &reversed, "only an empty deployment");
     follow(&west, &east);
     for role in ["active", "standby"] {
-        await_output(&west, "standby switch", "Switched in");
-        west.await_role(role);
+        wait_for_output(&west, "standby switch", "Switched in");
+        west.wait_for_role(role);
     }
-    await_output(&west, "standby promote --dry-run", "still answers");
+    wait_for_output(&west, "standby promote --dry-run", "still answers");
     wait_for_status(west.port(0), |it| {
         it["site"]["shards"][0]["lag_seconds"].is_number()
     });
 
     east.kill_all();
-    await_output(&west, "status", "the active site is unreachable");
-    await_output(&west, "recover", "almandine standby promote");
-    let unconfirmed = await_output(&west, "standby promote", "pass --yes");
+    wait_for_output(&west, "status", "the active site is unreachable");
+    wait_for_output(&west, "recover", "almandine standby promote");
+    let unconfirmed = wait_for_output(&west, "standby promote", "pass --yes");
     assert!(unconfirmed.contains("MAY BE LOST"), "{unconfirmed}");
     assert_eq!(west.field(0, "site_role"), "standby");
     run(west.port(0), "standby promote --yes").success();
     west.write("SET key1 1");
-    west.await_keys(2);
+    west.wait_for_keys(2);
     run(west.port(0), "standby detach --yes").success();
-    west.await_role("detached");
+    west.wait_for_role("detached");
 }
 
 #[test]
@@ -63,12 +63,12 @@ fn subcommands_know_the_role_of_a_cluster() {
         assert_eq!(status["site"]["role"], role);
         assert_eq!(status["site"]["shards"][1]["link"], "up");
     }
-    await_output(&west, "verify", "no difference on 2 replicas");
-    await_output(&east, "verify", "at the standby");
-    let history = await_output(&west, "history", "became a standby");
+    wait_for_output(&west, "verify", "no difference on 2 replicas");
+    wait_for_output(&east, "verify", "at the standby");
+    let history = wait_for_output(&west, "history", "became a standby");
     assert_eq!(history.matches("became a standby").count(), 1);
-    await_output(&east, "scale --shards 3 --dry-run", "0 spare nodes");
-    await_output(&west, "scale --shards 3", "as many shards as its source");
+    wait_for_output(&east, "scale --shards 3 --dry-run", "0 spare nodes");
+    wait_for_output(&west, "scale --shards 3", "as many shards as its source");
     let primary = Tool::almandine()
         .args([
             "cli",
@@ -97,7 +97,7 @@ fn source_that_cannot_be_followed_leaves_the_deployment_writable() {
     let own = site.host_port(0);
     let with_password = format!("standby follow --from redis://:secret@{own}");
     assert_refused(site.port(0), &with_password, "standby-password");
-    await_output(
+    wait_for_output(
         &site,
         &format!("standby follow --from {own}"),
         "is not a standby",

@@ -81,7 +81,7 @@ fn under_load(endpoints: [SocketAddr; 2], steps: usize, mut step: impl FnMut(usi
 /// Checks that a user's permissions and its open transaction survive `change`.
 fn with_limited_user(standby: &Site, change: impl FnOnce()) {
     (0..standby.count()).for_each(|node| {
-        standby.await_that("the user", || {
+        standby.wait("the user", |_| {
             !standby.call(node, "ACL GETUSER app").is_null()
         })
     });
@@ -103,14 +103,14 @@ fn clients_of_both_sites_get_true_replies_through_switches() {
     let sites = [(); 2].map(|()| allow_outages(Site::cluster(with_endpoints(), 2, 0, 0)));
     check(&mut connect(sites[0].endpoint(0)), USER, "OK");
     sites[1].follow(&sites[0].host_port(0));
-    sites[0].await_all("the user", |node| {
+    sites[0].wait_on_all("the user", |node| {
         !sites[0].call(node, "ACL GETUSER app").is_null()
     });
     with_limited_user(&sites[1], || {
         under_load(sites.each_ref().map(|site| site.endpoint(1)), 3, |turn| {
             sites[turn % 2].switch();
-            sites[1 - turn % 2].await_role("active");
-            sites[turn % 2].await_sync();
+            sites[1 - turn % 2].wait_for_role("active");
+            sites[turn % 2].wait_for_sync();
         });
     });
 }
@@ -121,7 +121,7 @@ fn a_promotion_moves_the_clients_away_from_a_frozen_site() {
     standby.follow(&active.host_port(0));
     let client = &mut connect(standby.endpoint(0));
     check(client, "SET key0 0", "OK");
-    standby.await_keys(1);
+    standby.wait_for_keys(1);
     active.freeze(0);
     send(client, "GET key0");
     standby.order(0, "CLUSTER STANDBY PROMOTE");
@@ -177,8 +177,8 @@ fn a_write_that_redis_refuses_is_repeated_but_one_in_doubt_is_not() {
     let standby = Site::group(with_endpoints(), 1);
     standby.follow(&source.address().to_string());
     let [direct, client] = &mut [source.address(), standby.endpoint(0)].map(connect);
-    let await_info = |direct: &mut Client, part: &str| {
-        standby.await_that(part, || {
+    let wait_for_info = |direct: &mut Client, part: &str| {
+        standby.wait(part, |_| {
             show(&direct.line("INFO all").expect("INFO")).contains(part)
         });
     };
@@ -191,14 +191,14 @@ fn a_write_that_redis_refuses_is_repeated_but_one_in_doubt_is_not() {
         check(direct, "CONFIG RESETSTAT", "OK");
         check(direct, "CONFIG SET min-replicas-to-write 9", "OK");
         client.send_raw(requests.as_bytes()).expect(requests);
-        await_info(direct, "errorstat_NOREPLICAS");
+        wait_for_info(direct, "errorstat_NOREPLICAS");
         check(direct, "CONFIG SET min-replicas-to-write 0", "OK");
         replies.iter().for_each(|reply| expect(client, reply));
     }
     let id = show(&client.line("CLIENT ID").expect("an ID"));
     check(direct, "CLIENT PAUSE 600000 WRITE", "OK");
     send(client, "INCR n");
-    await_info(direct, "\nblocked_clients:1");
+    wait_for_info(direct, "\nblocked_clients:1");
     check(direct, &format!("CLIENT KILL ID {id}"), "1");
     check(direct, "CLIENT UNPAUSE", "OK");
     expect(client, "UNCERTAIN");
@@ -224,7 +224,7 @@ fn redis_runs_no_write_that_the_client_has_not_asked_for() {
     check(client, "EVAL redis.call('INCR','n') 0", "QUEUED");
     send(client, "EXEC");
     let info = |direct: &mut Client| show(&direct.line("INFO all").expect("INFO"));
-    standby.await_that("the refusal", || {
+    standby.wait("the refusal", |_| {
         info(direct).contains("errorstat_NOREPLICAS")
     });
     check(direct, "CONFIG SET min-replicas-to-write 0", "OK");

@@ -61,7 +61,7 @@ impl Site {
         nodes.allow_warning("The AOF ends with an incomplete command");
         (1..count).for_each(|node| nodes.meet(node, 0));
         let site = Site(nodes);
-        site.await_all("the members", |node| {
+        site.wait_on_all("the members", |node| {
             let nodes = site.call(node, "CLUSTER NODES").text().unwrap_or_default();
             site.field(node, "group_nodes") == count.to_string()
                 || (nodes.matches(" connected").count() == count && !nodes.contains("handshake"))
@@ -70,7 +70,7 @@ impl Site {
     }
 
     fn wait_for_replicas(&self, count: usize) {
-        self.await_that("the replicas", || {
+        self.wait("the replicas", |_| {
             self.having("master_link_status", "up").len() == count
         });
     }
@@ -90,24 +90,14 @@ impl Site {
     }
 
     #[track_caller]
-    pub(crate) fn await_that(&self, what: &str, holds: impl FnMut() -> bool) {
-        assert!(wait_until(TIMEOUT, holds), "timed out waiting for {what}");
-    }
-
-    #[track_caller]
-    pub(crate) fn await_all(&self, what: &str, mut holds: impl FnMut(usize) -> bool) {
-        self.await_that(what, || self.running().into_iter().all(&mut holds));
-    }
-
-    #[track_caller]
-    pub(crate) fn await_role(&self, role: &str) {
-        self.await_all(role, |node| self.field(node, "site_role") == role);
+    pub(crate) fn wait_for_role(&self, role: &str) {
+        self.wait_on_all(role, |node| self.field(node, "site_role") == role);
     }
 
     /// Repeats a request until `node` accepts it.
     #[track_caller]
     pub(crate) fn order(&self, node: usize, line: &str) {
-        self.await_that(line, || {
+        self.wait(line, |_| {
             self.try_call(node, line)
                 .is_ok_and(|reply| !reply.is_error())
         });
@@ -121,7 +111,7 @@ impl Site {
                 .is_ok_and(|reply| !reply.is_error())
         };
         let mut found = None;
-        self.await_that(line, || {
+        self.wait(line, |_| {
             found = self.running().into_iter().find(accepts);
             found.is_some()
         });
@@ -132,12 +122,12 @@ impl Site {
     #[track_caller]
     pub(crate) fn follow(&self, source: &str) {
         self.order(0, &format!("CLUSTER STANDBY FOLLOW {source}"));
-        self.await_sync();
+        self.wait_for_sync();
     }
 
     #[track_caller]
-    pub(crate) fn await_sync(&self) {
-        self.await_all("the sync", |node| {
+    pub(crate) fn wait_for_sync(&self) {
+        self.wait_on_all("the sync", |node| {
             self.field(node, "site_synced_slots") == SLOTS.to_string()
                 && ["", "up"].contains(&self.field(node, "site_link").as_str())
                 && self.field(node, "master_link_status") != "down"
@@ -154,7 +144,7 @@ impl Site {
                 .map(|name| info_field(&info, name).unwrap_or_default().to_owned())
         };
         let [before, _] = state();
-        self.await_that("the switch", || {
+        self.wait("the switch", |_| {
             let [epoch, stage] = state();
             if epoch == before && ["idle", "aborted"].contains(&stage.as_str()) {
                 eprintln!("{:?}", self.call(node, "CLUSTER STANDBY SWITCH").text());
@@ -201,11 +191,11 @@ impl Site {
 
     /// Waits until the site serves the first `count` keys of a [`Writer`].
     #[track_caller]
-    pub(crate) fn await_keys(&self, count: usize) {
+    pub(crate) fn wait_for_keys(&self, count: usize) {
         let mut finder = Finder::new(self.addresses());
         for number in 0..count {
             let read = format!("GET key{number}");
-            self.await_that(&read, || {
+            self.wait(&read, |_| {
                 finder.gets(&read, &Value::bulk(number.to_string()))
             });
         }
@@ -295,12 +285,12 @@ impl Writer {
                 thread::park_timeout(Duration::from_millis(2));
             }
         }));
-        writer.await_progress();
+        writer.wait_for_progress();
         writer
     }
 
     #[track_caller]
-    pub(crate) fn await_progress(&self) {
+    pub(crate) fn wait_for_progress(&self) {
         let wanted = self.written.load(Ordering::Relaxed) + 50;
         assert!(
             wait_until(TIMEOUT, || self.written.load(Ordering::Relaxed) >= wanted),
@@ -311,7 +301,7 @@ impl Writer {
     /// Returns the number of acknowledged keys.
     #[track_caller]
     pub(crate) fn stop(self) -> usize {
-        self.await_progress();
+        self.wait_for_progress();
         let written = self.written.clone();
         drop(self);
         written.load(Ordering::Relaxed)

@@ -18,7 +18,7 @@ fn a_group_follows_through_failovers_at_both_sites() {
     let writer = Writer::start(&[source.addresses()]);
     for site in [&mut source, &mut standby] {
         let mut primary = None;
-        site.await_that("a primary with both replicas", || {
+        site.wait("a primary with both replicas", |_| {
             primary = site.having("site_link", "up").pop();
             primary.is_some_and(|node| {
                 site.field(node, "insync_replicas") == "2"
@@ -26,9 +26,9 @@ fn a_group_follows_through_failovers_at_both_sites() {
             })
         });
         site.kill(primary.expect("a primary"));
-        writer.await_progress();
+        writer.wait_for_progress();
     }
-    standby.await_keys(writer.stop());
+    standby.wait_for_keys(writer.stop());
     assert_eq!(source.full_resyncs(), ["0"; 2]);
 }
 
@@ -39,19 +39,19 @@ fn a_cluster_follows_a_source_that_adds_and_removes_a_shard() {
     standby.follow(&source.host_port(0));
     for shards in [3, 2] {
         source.order(0, &format!("CLUSTER LAYOUT SET SHARDS {shards} REPLICAS 0"));
-        source.await_that("the layout", || {
+        source.wait("the layout", |_| {
             source
                 .call(0, "CLUSTER LAYOUT SHOW")
                 .text()
                 .is_some_and(|text| text.contains("state:converged"))
         });
-        standby.await_that("as many shards", || {
+        standby.wait("as many shards", |_| {
             standby.having("role", "slave").len() == shards
         });
-        standby.await_sync();
+        standby.wait_for_sync();
     }
     let count = writer.stop();
-    standby.await_keys(count);
+    standby.wait_for_keys(count);
     standby.switch();
     let keys = (0..3).filter_map(|node| standby.call(node, "DBSIZE").integer());
     assert_eq!(keys.sum::<i64>(), count as i64);
@@ -66,11 +66,11 @@ fn users_functions_and_indexes_arrive_over_an_authenticated_link() {
         0,
         &format!("CLUSTER STANDBY FOLLOW {}", source.host_port(0)),
     );
-    standby.await_all("the refusal", |node| {
+    standby.wait_on_all("the refusal", |node| {
         standby.field(node, "site_peer_error").contains("WRONGPASS")
     });
     source.order(0, "CLUSTER SETTINGS ACL SETUSER link on >secret +cluster|sitelink +psync +replconf +acl|setuser");
-    standby.await_sync();
+    standby.wait_for_sync();
     source.order(0, "CLUSTER SETTINGS CONFIG SET slowlog-max-len 7");
     source.order(0, "FT.CREATE words SCHEMA word TAG");
     source
@@ -81,8 +81,8 @@ fn users_functions_and_indexes_arrive_over_an_authenticated_link() {
         source.write(&format!("HSET {key} word hello"));
         source.write(&format!("TS.CREATE {{{key}}} LABELS room hall"));
     }
-    let await_copies = || {
-        standby.await_all("the function and the index", |node| {
+    let wait_for_copies = || {
+        standby.wait_on_all("the function and the index", |node| {
             standby.call(node, "FCALL_RO one 0") == Value::Integer(1)
                 && standby.call(node, "FT.SEARCH words @word:{hello} LIMIT 0 0")
                     == Value::Array(vec![Value::Integer(2)])
@@ -90,11 +90,11 @@ fn users_functions_and_indexes_arrive_over_an_authenticated_link() {
                     == Value::Array(vec![Value::bulk("{a}"), Value::bulk("{b}")])
         });
     };
-    await_copies();
+    wait_for_copies();
     // The source logs in as the copied user.
     standby.switch();
-    source.await_sync();
-    await_copies();
+    source.wait_for_sync();
+    wait_for_copies();
     let expected = Value::Array(vec![Value::bulk("slowlog-max-len"), Value::bulk("128")]);
     assert_eq!(standby.call(0, "CONFIG GET slowlog-max-len"), expected);
 }
@@ -111,7 +111,7 @@ fn the_link_is_compressed_and_counts_as_no_replica() {
         .expect("a reply");
     source.write("SET key0 0");
     standby.thaw(0);
-    standby.await_keys(1);
+    standby.wait_for_keys(1);
     let received: u64 = standby
         .field(0, "total_net_repl_input_bytes")
         .parse()
@@ -129,10 +129,10 @@ fn a_standby_keeps_its_keys_when_the_source_loses_them() {
     standby.follow(&source.host_port(0));
     source.kill_all();
     source.restart_all();
-    standby.await_all("the refusal", |node| {
+    standby.wait_on_all("the refusal", |node| {
         standby.field(node, "site_link") == "refused"
     });
-    standby.await_keys(1);
+    standby.wait_for_keys(1);
     standby.follow(&source.host_port(0));
     assert_eq!(standby.call(0, "DBSIZE"), Value::Integer(0));
     assert!(standby.quarantined().contains("key0"));
@@ -143,13 +143,13 @@ fn replicaof_finds_the_next_primary_of_a_source_group() {
     let (mut source, follower) = (Site::group(plan(), 3), Site::group(plan(), 1));
     let primary = source.write("SET key0 0");
     follower.order(0, &format!("REPLICAOF 127.0.0.1 {}", source.port(primary)));
-    follower.await_keys(1);
-    source.await_all("the voters", |node| {
+    follower.wait_for_keys(1);
+    source.wait_on_all("the voters", |node| {
         source.field(node, "group_voters") == "3"
     });
     source.kill(primary);
     source.write("SET key1 1");
-    follower.await_keys(2);
+    follower.wait_for_keys(2);
 }
 
 #[test]
@@ -165,6 +165,6 @@ fn shards_that_exchange_slots_key_by_key_do_not_wait_for_each_other_forever() {
             );
         }
     }
-    standby.await_keys(Writer::start(&[source.addresses()]).stop());
-    standby.await_sync();
+    standby.wait_for_keys(Writer::start(&[source.addresses()]).stop());
+    standby.wait_for_sync();
 }

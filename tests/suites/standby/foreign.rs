@@ -18,12 +18,12 @@ fn move_a_cluster(server: &Server, migrate: impl Fn(&Site, usize)) {
         &format!("CLUSTER STANDBY FOLLOW {}", source.host_port(4)),
     );
     let writer = Writer::start(&[source.addresses(), standby.addresses()]);
-    standby.await_sync();
-    source.await_that("the failover", || {
+    standby.wait_for_sync();
+    source.wait("the failover", |_| {
         source.field(3, "role") == "master" || source.call(3, "CLUSTER FAILOVER").is_error()
     });
     migrate(&source, 6);
-    standby.await_that("a fourth shard", || {
+    standby.wait("a fourth shard", |_| {
         standby.having("site_link", "up").len() == 4
     });
     source.converged();
@@ -38,7 +38,7 @@ fn move_a_cluster(server: &Server, migrate: impl Fn(&Site, usize)) {
         .run(b"")
         .success();
     standby.switch();
-    standby.await_role("detached");
+    standby.wait_for_role("detached");
     let count = writer.stop();
     for node in 0..source.count() {
         assert!(source.call(node, "SET key0 late").is_error());
@@ -46,7 +46,7 @@ fn move_a_cluster(server: &Server, migrate: impl Fn(&Site, usize)) {
     // The AOF has the source's notices of the migrations.
     standby.kill_all();
     standby.restart_all();
-    standby.await_keys(count);
+    standby.wait_for_keys(count);
     assert_eq!(standby.call(1, "AUTH app secret"), Value::ok());
 }
 
@@ -83,7 +83,7 @@ fn a_primary_under_sentinel_moves_in_through_a_failover() {
         .run()
         .expect("Redis starts");
     let standby = Site::group(plan(), 2);
-    standby.await_that("the replica", || {
+    standby.wait("the replica", |_| {
         primary.client().line("WAIT 1 10").ok() == Some(Value::Integer(1))
     });
     let dir = Directory::new();
@@ -102,7 +102,7 @@ fn a_primary_under_sentinel_moves_in_through_a_failover() {
     primary.kill();
     let writer = Writer::start(&[vec![replica.address()], standby.addresses()]);
     standby.switch();
-    standby.await_keys(writer.stop());
+    standby.wait_for_keys(writer.stop());
     assert!(
         replica
             .client()
@@ -129,15 +129,17 @@ fn a_source_that_has_lost_its_keys_deletes_no_users() {
     order("SET key0 0");
     order("ACL SETUSER app on >secret");
     standby.follow(&source.address().to_string());
-    standby.await_that("the user", || {
+    standby.wait("the user", |_| {
         standby.call(0, "AUTH app secret") == Value::ok()
     });
     order("DEBUG CHANGE-REPL-ID");
     order("CLIENT KILL TYPE replica");
     order("ACL DELUSER app");
-    standby.await_that("the refusal", || standby.field(0, "site_link") == "refused");
+    standby.wait("the refusal", |_| {
+        standby.field(0, "site_link") == "refused"
+    });
     order("CONFIG RESETSTAT");
-    standby.await_that("two more polls of the users", || {
+    standby.wait("two more polls of the users", |_| {
         let info = source
             .client()
             .line("INFO commandstats")
@@ -184,14 +186,14 @@ fn a_returned_slot_is_incomplete_until_its_keys_are_back() {
     // With this key, the first shard has also deleted its copy of key0, which a promotion would quarantine.
     source.order(0, "SET key2 2");
     standby.restart_all();
-    standby.await_keys(3);
+    standby.wait_for_keys(3);
     let logs = standby.logs();
     assert!(logs.contains("has caught up slots=13252-13252\n"), "{logs}");
-    standby.await_sync();
+    standby.wait_for_sync();
     source.kill_all();
     standby.order(0, "CLUSTER STANDBY PROMOTE");
-    standby.await_role("detached");
-    standby.await_keys(3);
+    standby.wait_for_role("detached");
+    standby.wait_for_keys(3);
 }
 
 #[test]
@@ -203,7 +205,7 @@ fn a_shard_that_is_far_behind_notices_an_undone_migration() {
     source.order(1, "SET key0 0");
     source.order(1, "SET a 0");
     standby.follow(&source.host_port(0));
-    standby.await_all("a known lag", |node| {
+    standby.wait_on_all("a known lag", |node| {
         standby.field(node, "site_lag_ms").parse::<u64>().is_ok()
     });
     let ids = [0, 1].map(|node| source.id(node));
@@ -215,10 +217,10 @@ fn a_shard_that_is_far_behind_notices_an_undone_migration() {
         (0..66).for_each(|_| source.order(1, &large_write));
         source.order(1, &format!("SET a {name}"));
         source.order(1, "ACL SETUSER default +cluster|nodes");
-        standby.await_that("the last write", || {
+        standby.wait("the last write", |_| {
             (0..2).any(|node| standby.call(node, "GETRANGE a 0 20") == Value::bulk(name))
         });
-        standby.await_sync();
+        standby.wait_for_sync();
         standby.logs().contains("until it has caught up")
     };
     assert!(!gives_up_slots_after("deletion", &|| source.order(1, "DEL a")));
@@ -233,7 +235,7 @@ fn a_shard_that_is_far_behind_notices_an_undone_migration() {
             source.order(from, "CLUSTER SETSLOT 13252 STABLE");
         }
     }));
-    standby.await_keys(1);
+    standby.wait_for_keys(1);
 }
 
 #[test]
@@ -245,7 +247,7 @@ fn a_promotion_keeps_a_slot_that_left_and_returned_within_the_lag() {
     let proxy = Proxy::to(source.address(1));
     let port = proxy.address().port();
     source.order(1, &format!("CONFIG SET cluster-announce-port {port}"));
-    source.await_all("the proxy's port", |node| {
+    source.wait_on_all("the proxy's port", |node| {
         let nodes = source.call(node, "CLUSTER NODES").text().expect("text");
         nodes.contains(&format!(":{port}@"))
     });
@@ -257,13 +259,13 @@ fn a_promotion_keeps_a_slot_that_left_and_returned_within_the_lag() {
         .client(1)
         .call(&["EVAL", script, "1", "key1"])
         .expect("a reply");
-    standby.await_keys(2);
+    standby.wait_for_keys(2);
     standby.kill_all();
     move_a_slot_and_back(&source);
     // The deletion arrives, and the return of the key does not.
     proxy.hold_new_connections(|bytes, total| total > 100_000 && bytes.starts_with(b"##"));
     standby.restart_all();
-    standby.await_that("the hold", || {
+    standby.wait("the hold", |_| {
         (0..2).any(|node| {
             standby
                 .field(node, "site_link_problem")
@@ -275,8 +277,8 @@ fn a_promotion_keeps_a_slot_that_left_and_returned_within_the_lag() {
     // The first shard may still have its copy of key0.
     standby.allow_warning("Quarantined keys");
     standby.order(0, "CLUSTER STANDBY PROMOTE");
-    standby.await_role("detached");
-    standby.await_keys(1);
+    standby.wait_for_role("detached");
+    standby.wait_for_keys(1);
 }
 
 #[test]
@@ -292,7 +294,7 @@ fn a_detach_lifts_the_fence_of_an_aborted_switch() {
     proxy.hold_new_connections(|bytes, _| bytes.windows(15).any(|name| name == b"min_slaves_good"));
     standby.follow(&proxy.address().to_string());
     let accepts_writes = || source.client().line("SET key 1").expect("a reply") == Value::ok();
-    standby.await_that("the fence", || {
+    standby.wait("the fence", |_| {
         standby.call(0, "CLUSTER STANDBY SWITCH");
         proxy.has_paused()
     });
@@ -308,7 +310,7 @@ fn a_detach_lifts_the_fence_of_an_aborted_switch() {
         .line("ACL SETUSER default +config")
         .expect("a reply");
     proxy.open();
-    standby.await_that("the end of the fence", accepts_writes);
+    standby.wait("the end of the fence", |_| accepts_writes());
 }
 
 /// Permits the warnings of a standby whose links to the source are delayed or cut.

@@ -23,7 +23,7 @@ fn call(client: &mut Client, words: &[&str]) -> String {
 /// Returns clients whose scripts run in a transaction, without the permission for one, and during a watch.
 fn script_clients(standby: &Site) -> [Client; 3] {
     let mut clients = [(); 3].map(|()| connect(standby.endpoint(0)));
-    standby.await_that("the user", || {
+    standby.wait("the user", |_| {
         call(&mut clients[1], &["AUTH", "limited", "secret"]) == "OK"
     });
     check(&mut clients[2], "WATCH b", "OK");
@@ -45,7 +45,7 @@ fn scripts_run_once(server: Server) {
         check(direct, "CONFIG RESETSTAT", "OK");
         check(direct, "CONFIG SET min-replicas-to-write 9", "OK");
         send(client, line);
-        standby.await_that("the refusal", || {
+        standby.wait("the refusal", |_| {
             call(direct, &["INFO", "errorstats"]).contains("NOREPLICAS")
         });
         check(direct, "CONFIG SET min-replicas-to-write 0", "OK");
@@ -149,7 +149,7 @@ fn publish_through_switch(standby: &Site, publishes: &[&str]) {
             count
         });
         standby.switch();
-        standby.await_role("detached");
+        standby.wait_for_role("detached");
         drop(running);
         publishing.join().expect("no panic")
     });
@@ -266,7 +266,7 @@ fn scripts_and_messages_survive_the_redirects_and_the_switch_of_a_redis_cluster(
     let script =
         "EVAL redis.call('PUBLISH','news',ARGV[1]);redis.call('LPUSH',KEYS[1],1) 1 {a}list";
     publish_through_switch(&standby, &["PUBLISH news", script]);
-    standby.await_that("the disconnect", || events.line("PING").is_err());
+    standby.wait("the disconnect", |_| events.line("PING").is_err());
 }
 
 #[test]
@@ -284,7 +284,7 @@ fn forwarding_stops_when_the_links_user_loses_its_access() {
         active.order(0, USER);
         check(client, "SET n 1", "OK");
         active.order(0, &format!("ACL {change}"));
-        active.await_that(change, || {
+        active.wait(change, |_| {
             call(direct, &["INFO", "clients"]).contains("forwarded_clients:0")
         });
     }

@@ -27,17 +27,16 @@ impl Monitored {
     }
 
     #[track_caller]
-    fn await_response(&self, path: &str, status: u16, text: &str) {
-        self.site
-            .await_that(&format!("{path}: {status} {text}"), || {
-                let response = get(self.http, path, "");
-                response.status == status && response.body.contains(text)
-            });
+    fn wait_for_response(&self, path: &str, status: u16, text: &str) {
+        self.site.wait(&format!("{path}: {status} {text}"), |_| {
+            let response = get(self.http, path, "");
+            response.status == status && response.body.contains(text)
+        });
     }
 
     /// Waits until the console and `status` list the same problems. They name a lone node differently.
     #[track_caller]
-    fn await_agreement_with_status(&self) {
+    fn wait_for_agreement_with_status(&self) {
         let remedies = |list: &Value, is_problem: fn(&Value) -> bool| {
             let problems = list
                 .as_array()
@@ -46,7 +45,7 @@ impl Monitored {
                 .filter(|it| is_problem(it));
             Vec::from_iter(problems.map(|it| it["remedy"].to_string().replace('`', "")))
         };
-        self.site.await_that("the same problems", || {
+        self.site.wait("the same problems", |_| {
             let status = wait_for_status(self.site.port(0), |_| true);
             let console = get(self.http, "/status.json", "").body;
             let console: Value = serde_json::from_str(&console).expect("valid JSON");
@@ -57,8 +56,8 @@ impl Monitored {
     }
 
     #[track_caller]
-    fn await_console(&self, role: &str, link: &str, health: &str) {
-        self.site.await_that("the console", || {
+    fn wait_for_console(&self, role: &str, link: &str, health: &str) {
+        self.site.wait("the console", |_| {
             let body = get(self.http, "/status.json", "").body;
             let status: Value = serde_json::from_str(&body).expect("valid JSON");
             let deployment = &status["deployment"];
@@ -71,36 +70,36 @@ impl Monitored {
 
 fn check_loss_and_promotion(start: fn(Plan) -> Site) {
     let (mut active, standby) = (Monitored::start(start), Monitored::start(start));
-    standby.await_response("/active", 200, "the only site");
+    standby.wait_for_response("/active", 200, "the only site");
     standby.site.follow(&active.site.address(0).to_string());
-    active.await_response("/active", 200, "active site");
-    active.await_console("active", "up", "healthy");
-    standby.await_console("standby", "up", "healthy");
-    standby.await_response("/active", 503, "standby");
-    standby.await_response("/primary", 503, "standby");
-    standby.await_response("/replica", 200, "replica of");
+    active.wait_for_response("/active", 200, "active site");
+    active.wait_for_console("active", "up", "healthy");
+    standby.wait_for_console("standby", "up", "healthy");
+    standby.wait_for_response("/active", 503, "standby");
+    standby.wait_for_response("/primary", 503, "standby");
+    standby.wait_for_response("/replica", 200, "replica of");
     for name in used_metrics(&[SITE_METRICS]) {
-        standby.await_response("/metrics", 200, &format!("# TYPE {name} gauge"));
+        standby.wait_for_response("/metrics", 200, &format!("# TYPE {name} gauge"));
     }
 
     standby.site.order(0, "CONFIG SET timeout 600");
     for site in [&active, &standby] {
         wait_for_status(site.site.port(0), |it| it["health"] == "degraded");
-        site.await_agreement_with_status();
+        site.wait_for_agreement_with_status();
     }
     standby.site.order(0, "CONFIG SET timeout 0");
 
     active.site.kill_all();
-    standby.await_response("/readyz", 200, "its link is down");
-    standby.await_response("/metrics", 200, "\nalmandine_site_peer_reachable 0");
-    standby.await_console("standby", "down", "degraded");
-    standby.await_agreement_with_status();
+    standby.wait_for_response("/readyz", 200, "its link is down");
+    standby.wait_for_response("/metrics", 200, "\nalmandine_site_peer_reachable 0");
+    standby.wait_for_console("standby", "down", "degraded");
+    standby.wait_for_agreement_with_status();
     let status = get(standby.http, "/status.json", "").body;
     assert!(!status.contains("REPLICAOF"), "{status}");
 
     standby.site.order(0, "CLUSTER STANDBY PROMOTE");
-    standby.await_response("/active", 200, "active site");
-    standby.await_response("/status.json", 200, "promoted this site");
+    standby.wait_for_response("/active", 200, "active site");
+    standby.wait_for_response("/status.json", 200, "promoted this site");
 }
 
 #[test]

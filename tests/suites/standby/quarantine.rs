@@ -58,7 +58,7 @@ fn ask(site: &Site, line: &str) -> Value {
     let is_redirect =
         |reply: &Value| reply.is_error() && reply.text().is_some_and(|it| !it.starts_with("ERR"));
     let mut found = None;
-    site.await_that(line, || {
+    site.wait(line, |_| {
         let mut replies = site.running().into_iter().map(|node| site.call(node, line));
         found = replies.find(|reply| !is_redirect(reply));
         found.is_some()
@@ -128,7 +128,7 @@ fn keys_with(report: &Json, verdict: &str) -> BTreeSet<String> {
 
 /// Lets `old` take writes that `new` does not get, and promotes `new`.
 fn split(old: &mut Site, new: &mut Site, lost: impl FnOnce(&Site)) {
-    new.await_that("the copy", || {
+    new.wait("the copy", |_| {
         let digests = |site: &Site| {
             BTreeSet::from_iter(
                 site.running()
@@ -147,15 +147,15 @@ fn split(old: &mut Site, new: &mut Site, lost: impl FnOnce(&Site)) {
 
 fn rejoin(old: &mut Site) {
     old.restart_all();
-    old.await_role("standby");
-    old.await_sync();
+    old.wait_for_role("standby");
+    old.wait_for_sync();
 }
 
 /// Makes the primaries lose the part of their streams that follows the promotion.
 fn forget_stream(site: &mut Site) {
     for node in site.running() {
         site.order(node, "BGREWRITEAOF");
-        site.await_that("the rewrite", || {
+        site.wait("the rewrite", |_| {
             let info = site.call(node, "INFO persistence").text().unwrap();
             info.contains("aof_rewrite_in_progress:0") && info.contains("aof_rewrite_scheduled:0")
         });
@@ -179,7 +179,7 @@ fn restore_random_writes([mut old, mut new]: [Site; 2], keeps_stream: bool) {
         forget_stream(&mut new);
     }
     let promoted = contents(&new);
-    old.await_sync();
+    old.wait_for_sync();
     let unproven = keys_with(&report(&old, "apply --all --dry-run"), "restore");
     assert_eq!(unproven.is_empty(), !keeps_stream, "{unproven:?}");
     let planned = report(&old, "apply --all --unchanged --dry-run");
@@ -244,7 +244,7 @@ fn neither_an_expiry_nor_an_eviction_nor_an_equal_value_lets_a_later_write_be_lo
     );
     split(&mut old, &mut new, |old| {
         send(old, "CONFIG SET maxmemory-policy volatile-ttl maxmemory 1");
-        old.await_that("the evictions", || {
+        old.wait("the evictions", |_| {
             old.call(0, "EXISTS session cached") == Value::Integer(0)
         });
         send(
@@ -359,8 +359,8 @@ fn a_snapshot_restores_only_the_keys_that_differ_and_can_be_exported_and_dropped
     old.restart_all();
     forget_stream(&mut old);
     new.thaw(0);
-    old.await_role("standby");
-    old.await_sync();
+    old.wait_for_role("standby");
+    old.wait_for_sync();
     let file = &report(&new, "list")[0];
     assert_eq!(
         (&file["kind"], &file["site"]),
@@ -474,13 +474,13 @@ fn plant(site: &Site, name: &str, files: [Vec<u8>; 3]) {
 fn the_writes_that_a_failover_loses_within_a_site_are_applied_once() {
     let mut site = Site::group(plan(), 3);
     let primary = site.write("SET n 0");
-    site.await_all("the key", |node| {
+    site.wait_on_all("the key", |node| {
         site.call(node, "EXISTS n") == Value::Integer(1)
     });
     let [successor, witness] = [1, 2].map(|step| (primary + step) % 3);
     site.kill(successor);
     site.order(primary, "INCR n");
-    site.await_that("the write", || {
+    site.wait("the write", |_| {
         site.call(witness, "GET n") == Value::bulk("1")
     });
     site.kill(witness);
@@ -491,10 +491,10 @@ fn the_writes_that_a_failover_loses_within_a_site_are_applied_once() {
     for node in [primary, witness] {
         site.restart(node).unwrap();
     }
-    site.await_all("the rewind", |node| {
+    site.wait_on_all("the rewind", |node| {
         site.try_call(node, "MGET n later") == site.try_call(successor, "MGET n later")
     });
-    site.await_that("both files", || {
+    site.wait("both files", |_| {
         let listed = run(site.port(successor), "quarantine list --json");
         listed.succeeded() && listed.out.matches(".resp").count() == 2
     });

@@ -75,7 +75,7 @@ fn record(server: Server, name: &str, move_back: impl Fn(&Site)) {
     let source = Site::cluster(foreign_plan(server), 2, 0, 0);
     let mut taps = [0, 1].map(|node| tap(source.address(node)));
     for (node, tap) in taps.iter_mut().enumerate() {
-        source.await_that("the replica", || {
+        source.wait("the replica", |_| {
             source.field(node, "slave0").contains("state=online")
         });
         // Valkey's SETSLOT waits for its replicas.
@@ -108,10 +108,12 @@ fn record(server: Server, name: &str, move_back: impl Fn(&Site)) {
     }
     source.converged();
     move_back(&source);
-    source.await_that("the move", || {
+    source.wait("the move", |_| {
         source.call(0, "GET {b}1") == Value::bulk("v")
     });
-    source.await_that("the trim", || source.call(1, "DBSIZE") == Value::Integer(0));
+    source.wait("the trim", |_| {
+        source.call(1, "DBSIZE") == Value::Integer(0)
+    });
     for (node, line) in [(0, "DEL {b}1"), (0, "SET b end"), (1, "SET a end")] {
         source.order(node, line);
     }

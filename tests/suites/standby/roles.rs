@@ -12,13 +12,13 @@ fn switch_back_and_forth(mut active: Site, mut standby: Site) {
     for turn in 0..4 {
         [&active, &standby][turn / 2].switch();
         std::mem::swap(&mut active, &mut standby);
-        active.await_role("active");
-        standby.await_sync();
-        writer.await_progress();
+        active.wait_for_role("active");
+        standby.wait_for_sync();
+        writer.wait_for_progress();
     }
     let count = writer.stop();
     for site in [&active, &standby] {
-        site.await_keys(count);
+        site.wait_for_keys(count);
         assert_eq!(site.quarantined(), "");
     }
     assert_eq!([active.full_resyncs(), standby.full_resyncs()], resyncs);
@@ -50,11 +50,11 @@ fn a_lost_site_returns_as_the_standby_and_can_be_promoted_again() {
         standby.write(&format!("SET key{turn} {turn}"));
         std::mem::swap(&mut active, &mut standby);
         standby.restart_all();
-        standby.await_sync();
-        standby.await_all("the new write", |node| {
+        standby.wait_for_sync();
+        standby.wait_on_all("the new write", |node| {
             standby.call(node, &format!("EXISTS key{turn}")) == Value::Integer(1)
         });
-        standby.await_all("the rewind", |node| {
+        standby.wait_on_all("the rewind", |node| {
             standby.call(node, "DBSIZE") == Value::Integer(turn + 1)
         });
         assert!(standby.quarantined().contains(&format!("abandoned{turn}")));
@@ -95,14 +95,14 @@ fn a_source_takes_another_standby_only_after_a_detach() {
         0,
         &format!("CLUSTER STANDBY FOLLOW {}", source.host_port(0)),
     );
-    second.await_all("the refusal", |node| {
+    second.wait_on_all("the refusal", |node| {
         second
             .field(node, "site_peer_error")
             .contains("already paired")
     });
     source.order(0, "CLUSTER STANDBY DETACH");
-    second.await_sync();
-    first.await_all("the end of the link", |node| {
+    second.wait_for_sync();
+    first.wait_on_all("the end of the link", |node| {
         first.field(node, "master_link_status") == "down"
     });
 }
@@ -118,16 +118,16 @@ fn a_standby_that_has_lost_its_copy_neither_takes_over_nor_empties_the_source() 
     source.kill_all();
     standby.kill_all();
     standby.restart_all();
-    standby.await_all("the loss", |node| {
+    standby.wait_on_all("the loss", |node| {
         standby.field(node, "site_synced_slots") == "0"
     });
     assert!(standby.call(0, "CLUSTER STANDBY PROMOTE").is_error());
     standby.order(0, "CLUSTER STANDBY PROMOTE FORCE");
     source.restart_all();
-    source.await_all("the refusal", |node| {
+    source.wait_on_all("the refusal", |node| {
         source.field(node, "site_link") == "refused"
     });
-    source.await_keys(1);
+    source.wait_for_keys(1);
 }
 
 #[test]
@@ -144,10 +144,10 @@ fn a_promotion_quarantines_the_keys_of_an_unfinished_import() {
     for line in ["ASKING", "SET {b}imported 1", "SET key0 0"] {
         assert_eq!(client.line(line).expect("a reply"), Value::ok());
     }
-    standby.await_keys(1);
+    standby.wait_for_keys(1);
     source.kill_all();
     standby.order(0, "CLUSTER STANDBY PROMOTE");
-    standby.await_that("the quarantine", || {
+    standby.wait("the quarantine", |_| {
         standby.quarantined().contains("{b}imported")
     });
 }
@@ -186,18 +186,18 @@ fn a_quarantine_omits_the_deletions_of_a_migration_that_the_standby_has_missed()
             source.id(1)
         ),
     );
-    source.await_that("the migration", || {
+    source.wait("the migration", |_| {
         source.call(1, "EXISTS {b}moved") == Value::Integer(1)
     });
-    source.await_that("the trim", || {
+    source.wait("the trim", |_| {
         source.files_in(0, "appendonlydir").matches("ALT1").count() == 2
     });
     source.kill_all();
     standby.restart_all();
     standby.order(0, "CLUSTER STANDBY PROMOTE");
     source.restart_all();
-    source.await_role("standby");
-    source.await_sync();
+    source.wait_for_role("standby");
+    source.wait_for_sync();
     let saved = source.files_in(0, "quarantine");
     assert!(
         saved.contains("{b}unlinked") && !saved.contains("moved"),
@@ -236,7 +236,7 @@ fn a_source_that_returns_with_older_files_does_not_roll_the_standby_back() {
     standby.follow(&source.host_port(0));
     let size = source.aof_size(0).expect("an AOF");
     source.write("SET key1 1");
-    standby.await_keys(2);
+    standby.wait_for_keys(2);
     // A standby that has restarted takes all its data as settled, so the test need not wait for that.
     source.kill_all();
     standby.kill_all();
@@ -244,8 +244,10 @@ fn a_source_that_returns_with_older_files_does_not_roll_the_standby_back() {
     assert_eq!(source.truncate_aof(0, lost).expect("a shorter AOF"), lost);
     standby.restart_all();
     source.restart_all();
-    standby.await_that("the refusal", || standby.field(0, "site_link") == "refused");
-    standby.await_keys(2);
+    standby.wait("the refusal", |_| {
+        standby.field(0, "site_link") == "refused"
+    });
+    standby.wait_for_keys(2);
     standby.follow(&source.host_port(0));
     assert_eq!(standby.call(0, "DBSIZE"), Value::Integer(1));
     assert!(standby.quarantined().contains("key1"));
@@ -265,9 +267,9 @@ fn a_later_promotion_of_the_active_site_beats_an_earlier_one_of_the_standby() {
     assert!(printed.contains("Promoted"), "{printed}");
     first.write("SET key1 1");
     second.restart_all();
-    second.await_role("standby");
-    second.await_sync();
-    second.await_keys(2);
+    second.wait_for_role("standby");
+    second.wait_for_sync();
+    second.wait_for_keys(2);
     assert!(second.quarantined().contains("abandoned"));
 }
 
@@ -293,9 +295,9 @@ fn the_old_site_yields_although_the_password_of_the_link_has_changed() {
         Value::Integer(0)
     );
     old.restart_all();
-    old.await_role("standby");
+    old.wait_for_role("standby");
     old.order(0, "CONFIG SET standby-password new");
-    old.await_sync();
+    old.wait_for_sync();
 }
 
 #[test]
@@ -303,7 +305,7 @@ fn a_switch_that_cuts_scale_short_makes_it_fail() {
     let [old, mut new] = [(); 2].map(|()| Site::cluster(plan(), 1, 0, 1));
     old.write("SET key0 0");
     new.follow(&old.host_port(0));
-    old.await_all("the pairs", |node| {
+    old.wait_on_all("the pairs", |node| {
         old.field(node, "site_unpaired_shards") == "0"
     });
     // The frozen counterpart holds the switch up, during which the planner moves no slots.
@@ -311,7 +313,7 @@ fn a_switch_that_cuts_scale_short_makes_it_fail() {
     new.freeze(0);
     old.order(0, "CLUSTER STANDBY SWITCH");
     let scale = std::thread::spawn(move || run(port, "scale --shards 2 --replicas 0"));
-    old.await_that("the layout", || {
+    old.wait("the layout", |_| {
         scale.is_finished()
             || old
                 .call(0, "CLUSTER LAYOUT SHOW")

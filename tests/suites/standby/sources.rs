@@ -38,11 +38,11 @@ fn failover_at_the_source_never_chooses_the_standby() {
         &primary.address().port().to_string(),
     ]);
     let role = |server: &ServerProcess| call(server, "ROLE").elements().unwrap()[0].text();
-    standby.await_that("both acknowledgements", || {
+    standby.wait("both acknowledgements", |_| {
         call(&primary, "SET key1 1;WAIT 2 3000") == Value::Integer(2)
     });
     call(&primary, "FAILOVER");
-    standby.await_that("the failover", || {
+    standby.wait("the failover", |_| {
         role(&replica).as_deref() == Some("master")
     });
 }
@@ -105,7 +105,7 @@ fn a_source_with_a_new_replication_id_is_not_said_to_lack_data() {
         it.to_string().contains("may be older or newer")
     });
     standby.follow(&source.address().to_string());
-    standby.await_keys(2);
+    standby.wait_for_keys(2);
 }
 
 /// Forwards connections. While `is_rewound` is set, INFO has a replication offset of 0.
@@ -147,18 +147,20 @@ fn a_source_that_resumes_an_older_state_under_its_id_is_followed_only_with_a_new
     let address = rewinding_proxy(source.address(), is_rewound.clone());
     standby.follow(&address.to_string());
     call(&source, "SET key1 1");
-    standby.await_keys(2);
+    standby.wait_for_keys(2);
     is_rewound.store(true, Relaxed);
     call(&source, "CLIENT KILL TYPE replica");
-    standby.await_that("the refusal", || standby.field(0, "site_link") == "refused");
+    standby.wait("the refusal", |_| {
+        standby.field(0, "site_link") == "refused"
+    });
     is_rewound.store(false, Relaxed);
     call(&source, "SET key2 2");
     let line = format!("standby follow --from {address} --yes");
     assert_refused(standby.port(0), &line, "DEBUG CHANGE-REPL-ID");
-    standby.await_keys(2);
+    standby.wait_for_keys(2);
     call(&source, "DEBUG CHANGE-REPL-ID");
     standby.follow(&address.to_string());
-    standby.await_keys(3);
+    standby.wait_for_keys(3);
     assert!(standby.files_in(0, "quarantine").contains("key1"));
 }
 
@@ -186,7 +188,7 @@ fn a_source_that_checks_permissions_before_subcommands_is_recognized() {
             .then(|| Value::Error(error.into()))
     });
     standby.order(0, &format!("CLUSTER STANDBY FOLLOW {address}"));
-    standby.await_that("the kind", || {
+    standby.wait("the kind", |_| {
         standby.field(0, "site_peer_kind") == "server"
     });
 }
@@ -216,13 +218,13 @@ fn sentinels_without_a_default_user_are_followed() {
             sentinel.address()
         ),
     );
-    standby.await_that("the advice", || {
+    standby.wait("the advice", |_| {
         standby
             .field(0, "site_peer_error")
             .contains("standby-sentinel-user")
     });
     standby.order(0, "CONFIG SET standby-sentinel-user admin");
-    standby.await_sync();
+    standby.wait_for_sync();
 }
 
 #[test]
@@ -239,7 +241,7 @@ fn a_cluster_that_announces_names_is_followed_and_adopted() {
         standby.field(0, "site_peer").split(':').next(),
         Some("localhost")
     );
-    standby.await_keys(20);
+    standby.wait_for_keys(20);
     run(standby.port(0), "standby detach --yes").success();
     for node in 0..2 {
         source.order(node, "SAVE");
@@ -248,5 +250,5 @@ fn a_cluster_that_announces_names_is_followed_and_adopted() {
     source.kill_all();
     source.allow_warning("'repl-diskless-sync-delay' has no effect");
     (0..2).for_each(|node| source.restart_as(node, Server::Almandine).unwrap());
-    source.await_keys(20);
+    source.wait_for_keys(20);
 }

@@ -3,6 +3,7 @@
 use almandine_cluster::health::Relation;
 use almandine_tests::authority::CertificateAuthority;
 use almandine_tests::cluster::{Cluster, ClusterMode, Plan};
+use almandine_tests::process::wait_with;
 use almandine_tests::process::{Output, wait_for};
 use almandine_tests::resp::{Client, Value};
 
@@ -92,11 +93,11 @@ impl Pair {
             };
             let port = parameter(&mut pair.primary(), name);
             let line = format!("standby follow --from 127.0.0.1:{port}");
-            pair.until("the sync", || {
+            pair.wait("the sync", || {
                 exit_code(&pair.tool_at_successor(&line)) == Some(0)
             });
         }
-        pair.await_health();
+        pair.wait_for_health();
         pair
     }
 
@@ -140,21 +141,22 @@ impl Pair {
     }
 
     #[track_caller]
-    pub(super) fn until(&self, goal: &str, mut is_reached: impl FnMut() -> bool) {
-        if wait_for(TIMEOUT, || is_reached().then_some(())).is_none() {
+    pub(super) fn wait(&self, goal: &str, mut is_reached: impl FnMut() -> bool) {
+        let diagnostics = || {
             let statuses = [
                 self.tool_at_primary("status"),
                 self.tool_at_successor("status"),
             ];
             let statuses = statuses.map(|it| it.out + &it.err).join("\n");
             let logs = String::from_iter(self.sites.iter().map(Cluster::logs));
-            panic!("timed out waiting for {goal}\n{statuses}\n{logs}");
-        }
+            format!("{statuses}\n{logs}")
+        };
+        wait_with(goal, || is_reached().then_some(()), diagnostics);
     }
 
     #[track_caller]
-    pub(super) fn await_health(&self) {
-        self.until("health", || {
+    pub(super) fn wait_for_health(&self) {
+        self.wait("health", || {
             let status = self.tool_at_primary("status");
             exit_code(&status) == Some(0)
                 && match self.relation {
@@ -175,16 +177,16 @@ impl Pair {
     #[track_caller]
     pub(super) fn assert_named_and_refused(&self, symptom: &str) {
         let names = |status: Output| exit_code(&status) > Some(0) && status.out.contains(symptom);
-        self.until(symptom, || names(self.tool_at_primary("status")));
+        self.wait(symptom, || names(self.tool_at_primary("status")));
         if self.relation == Relation::Standby {
-            self.until(symptom, || names(self.tool_at_successor("status")));
+            self.wait(symptom, || names(self.tool_at_successor("status")));
         }
         self.assert_refused(symptom);
     }
 
     #[track_caller]
     pub(super) fn assert_seen_at_primary_and_refused(&self, symptom: &str) {
-        self.until(symptom, || {
+        self.wait(symptom, || {
             self.tool_at_primary("status").out.contains(symptom)
         });
         self.assert_refused(symptom);
@@ -200,7 +202,7 @@ impl Pair {
     #[track_caller]
     pub(super) fn hand_over(&self, flags: &str) {
         // A busy host can make one attempt time out.
-        self.until("the planned step", || {
+        self.wait("the planned step", || {
             let role = self.successor().line("ROLE").ok().and_then(Value::elements);
             if role.is_some_and(|it| it[0] == Value::bulk("master")) {
                 return true;

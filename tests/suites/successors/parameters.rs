@@ -108,19 +108,19 @@ fn try_each<'a>(relation: Relation, cases: impl Iterator<Item = &'a Case>) {
             Outcome::NoStart => {
                 assert!(restart(&mut pair, &settings).is_err(), "{settings:?}");
                 restart(&mut pair, &original).expect("the successor starts");
-                pair.await_health();
+                pair.wait_for_health();
             }
             Outcome::Refused(symptom) => {
                 restart(&mut pair, &settings).expect("the successor starts");
                 pair.assert_seen_at_primary_and_refused(symptom);
                 restart(&mut pair, &original).expect("the successor starts");
-                pair.await_health();
+                pair.wait_for_health();
             }
             Outcome::Named(symptom) => {
                 change(&mut pair, &settings);
                 pair.assert_named_and_refused(symptom);
                 change(&mut pair, &original);
-                pair.await_health();
+                pair.wait_for_health();
             }
             Outcome::Compared => {
                 change(&mut pair, &settings);
@@ -129,7 +129,7 @@ fn try_each<'a>(relation: Relation, cases: impl Iterator<Item = &'a Case>) {
             }
         }
     }
-    pair.await_health();
+    pair.wait_for_health();
     pair.assert_unnoticed_switchover();
 }
 
@@ -151,7 +151,7 @@ fn harmless_values_go_unnoticed(relation: Relation) {
     }
     let mut pair = Pair::start(relation, storage(relation), &[]);
     restart(&mut pair, &for_a_member).expect("the successor starts");
-    pair.await_health();
+    pair.wait_for_health();
     pair.assert_unnoticed_switchover();
 }
 

@@ -32,7 +32,7 @@ fn other_users_and_functions_are_refused(relation: Relation) {
     order(&mut successor, &["ACL", "SETUSER", "app", "-set"]);
     pair.assert_named_and_refused("1 user(s): app");
     order(&mut successor, &["ACL", "SETUSER", "app", "+@all"]);
-    pair.await_health();
+    pair.wait_for_health();
 
     if relation == Relation::Replica {
         order(
@@ -42,7 +42,7 @@ fn other_users_and_functions_are_refused(relation: Relation) {
         order(&mut successor, &["FUNCTION", "DELETE", "shop"]);
         pair.assert_named_and_refused("other function libraries");
         order(&mut primary, &["FUNCTION", "LOAD", "REPLACE", LIBRARY]);
-        pair.await_health();
+        pair.wait_for_health();
     }
     pair.assert_unnoticed_switchover();
 }
@@ -66,7 +66,7 @@ fn a_standby_without_the_tier_or_an_index_is_refused_also_after_the_active_site_
     pair.assert_named_and_refused("lacks the tier of the active site");
     // The standby may have built the first index during its start. It has no memory for one that arrives now.
     let create = "FT.CREATE later PREFIX 1 item: SCHEMA name TEXT";
-    pair.until("a second index", || {
+    pair.wait("a second index", || {
         pair.primary().line(create).expect("a reply") == Value::ok()
     });
     pair.assert_named_and_refused("search index");
@@ -85,7 +85,7 @@ fn a_restarted_standby_slightly_above_its_maxmemory_is_not_promoted() {
     let (site, node) = pair.successor_node();
     site.restart_with(node, &[]).expect("the standby starts");
     let dry_run = || pair.tool_at_successor("standby promote --dry-run");
-    pair.until("a fit standby", || exit_code(&dry_run()) == Some(0));
+    pair.wait("a fit standby", || exit_code(&dry_run()) == Some(0));
     let info = pair.successor().line("INFO memory").expect("a reply");
     let info = info.text().expect("a string");
     let number = |name| info_field(&info, name).and_then(|it| it.parse::<u64>().ok());
@@ -106,7 +106,7 @@ fn a_standby_without_memory_for_its_backlog_is_not_promoted() {
     let mut pair = Pair::start(Relation::Standby, Storage::Memory, &[]);
     let mut standby = pair.successor();
     order(&mut standby, &["CONFIG", "SET", "maxmemory", "40mb"]);
-    pair.await_health();
+    pair.wait_for_health();
     order(
         &mut standby,
         &["CONFIG", "SET", "repl-backlog-size", "30mb"],
@@ -208,7 +208,7 @@ fn a_full_volume_is_refused(relation: Relation) {
     fill(&path, 8 << 20);
     pair.assert_named_and_refused("for its next rewrite or resync; add at least");
     std::fs::remove_file(path.join("filler")).expect("the file exists");
-    pair.await_health();
+    pair.wait_for_health();
     pair.assert_unnoticed_switchover();
 }
 

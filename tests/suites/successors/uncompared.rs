@@ -11,7 +11,7 @@ fn announce_proxy(site: &Site) -> Proxy {
     let proxy = Proxy::to(site.address(0));
     let port = proxy.address().port();
     site.order(0, &format!("CONFIG SET cluster-announce-port {port}"));
-    site.await_that("the new address", || {
+    site.wait("the new address", |_| {
         let members = site.call(0, "CLUSTER VOTERS").elements();
         let members = members.and_then(|mut it| it.pop()?.elements());
         let mut lines = members.iter().flatten().filter_map(Value::text);
@@ -25,8 +25,8 @@ fn has(bytes: &[u8], word: &str) -> bool {
 }
 
 #[track_caller]
-fn await_printed(site: &Site, line: &str, text: &str) {
-    site.await_that(text, || {
+fn wait_for_printed(site: &Site, line: &str, text: &str) {
+    site.wait(text, |_| {
         let output = run(site.port(0), line);
         eprintln!("{output:?}");
         output.out.contains(text) || output.err.contains(text)
@@ -45,7 +45,7 @@ fn a_switch_is_refused_until_the_active_site_has_polled_its_new_standby() {
     assert_eq!(exit_code(&early), Some(1), "{early:?}");
 
     proxy.resume();
-    await_printed(&active, "standby switch --dry-run", "has no endpoint-port");
+    wait_for_printed(&active, "standby switch --dry-run", "has no endpoint-port");
 }
 
 #[test]
@@ -56,14 +56,14 @@ fn a_switch_is_refused_until_the_standby_has_its_copy() {
     proxy.hold_new_connections(|bytes, _| has(bytes, "PSYNC"));
     let source = active.host_port(0);
     standby.order(0, &format!("CLUSTER STANDBY FOLLOW {source}"));
-    active.await_that("the pairing", || {
+    active.wait("the pairing", |_| {
         active.field(0, "site_unpaired_shards") == "0"
     });
     let line = "standby switch --dry-run";
     assert_refused(active.port(0), line, "has not been compared");
 
     proxy.resume();
-    await_printed(&active, line, "Dry run");
+    wait_for_printed(&active, line, "Dry run");
 }
 
 #[test]
@@ -75,14 +75,14 @@ fn a_replica_that_could_not_be_compared_is_promoted_only_by_force() {
     let proxy = announce_proxy(&group);
     proxy.hold_new_connections(|bytes, _| has(bytes, "capabilities"));
     let replica = join(&mut group, 0, &[]);
-    group.await_that("the sync", || {
+    group.wait("the sync", |_| {
         group.field(replica, "master_link_status") == "up"
     });
-    await_printed(&group, "failover --dry-run", "could not be compared");
+    wait_for_printed(&group, "failover --dry-run", "could not be compared");
     run(group.port(0), "failover --dry-run --force").success();
 
     proxy.resume();
-    await_printed(&group, "failover --dry-run", "Dry run");
+    wait_for_printed(&group, "failover --dry-run", "Dry run");
 }
 
 #[test]
@@ -90,10 +90,10 @@ fn a_standby_reports_endpoint_clients_that_the_active_site_cannot_serve() {
     let (mut first, second) = (Site::group(plan().endpoints(), 1), Site::group(plan(), 1));
     first.allow_warning("Cannot forward requests to the other site");
     second.follow(&first.host_port(0));
-    await_printed(&first, "standby switch --dry-run", "has no endpoint-port");
+    wait_for_printed(&first, "standby switch --dry-run", "has no endpoint-port");
     let refusal = first.call(0, "CLUSTER STANDBY SWITCH").text();
     assert!(refusal.is_some_and(|it| it.contains("not fit to take over")));
-    await_printed(&first, "standby switch --force", "Switched in");
+    wait_for_printed(&first, "standby switch --force", "Switched in");
     wait_until_healthy(first.port(0), 1);
 
     let _client = std::net::TcpStream::connect(first.endpoint(0)).expect("the port is open");
@@ -103,6 +103,6 @@ fn a_standby_reports_endpoint_clients_that_the_active_site_cannot_serve() {
         summary.contains("active site has no endpoint-port"),
         "{summary}"
     );
-    await_printed(&first, "standby switch", "Switched in");
+    wait_for_printed(&first, "standby switch", "Switched in");
     wait_for_status(first.port(0), |it| it["site"]["role"] == "active");
 }

@@ -30,11 +30,7 @@ fn state(cluster: &Cluster, number: usize) -> String {
 
 #[track_caller]
 fn wait_until_ok(cluster: &Cluster) {
-    let is_ok = wait_until(TIMEOUT, || {
-        let mut running = cluster.running().into_iter();
-        running.all(|number| state(cluster, number) == "ok")
-    });
-    assert!(is_ok, "{}", cluster.logs());
+    cluster.wait_on_all("cluster_state:ok", |number| state(cluster, number) == "ok");
 }
 
 /// Creates the cluster with redis-cli over the plaintext ports.

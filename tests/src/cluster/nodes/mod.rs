@@ -3,6 +3,7 @@
 mod directories;
 mod plan;
 mod seeded;
+mod wait;
 
 use std::net::SocketAddr;
 

@@ -7,10 +7,7 @@ use std::time::Duration;
 use almandine_probe::free_port;
 
 use super::{Cluster, Plan};
-use crate::process::{probe_passes, wait_for, wait_until};
-
-/// Generous, because tests share the machine.
-const TIMEOUT: Duration = Duration::from_secs(90);
+use crate::process::{probe_passes, wait_with};
 
 impl Plan {
     /// Starts `count` nodes that find each other through `cluster-seeds`, and waits until all are ready.
@@ -64,19 +61,6 @@ impl Cluster {
         probe_passes(address, path, Duration::from_secs(10))
     }
 
-    /// Waits for a condition.
-    ///
-    /// # Panics
-    /// On timeout, with the logs of all nodes.
-    #[track_caller]
-    pub fn wait(&self, description: &str, mut is_done: impl FnMut(&Cluster) -> bool) {
-        assert!(
-            wait_until(TIMEOUT, || is_done(self)),
-            "timed out waiting for {description}\n{}",
-            self.logs()
-        );
-    }
-
     /// Waits until every running node passes `/readyz`.
     #[track_caller]
     pub fn wait_until_ready(&self) {
@@ -95,8 +79,11 @@ impl Cluster {
     pub fn wait_for_primary_except(&self, former: Option<usize>) -> usize {
         let is_primary =
             |&number: &usize| Some(number) != former && self.passes_probe(number, "/primary");
-        let found = wait_for(TIMEOUT, || self.running().into_iter().find(is_primary));
-        found.unwrap_or_else(|| panic!("no primary\n{}", self.logs()))
+        wait_with(
+            "a primary",
+            || self.running().into_iter().find(is_primary),
+            || self.logs(),
+        )
     }
 
     /// Returns one line for each cluster member that a node knows, from the last field of its CLUSTER VOTERS reply.

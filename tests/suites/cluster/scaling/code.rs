@@ -51,25 +51,25 @@ fn scripts_survive_a_migration_a_resync_and_a_restart_until_they_are_flushed() {
         );
         call(&cluster, SOURCE, &["EVAL", "return 2", "0"]);
         call(&cluster, SOURCE, &["EVALSHA", &evaluated, "0"]);
-        let await_scripts = |cluster: &Cluster, node, exists| {
+        let wait_for_scripts = |cluster: &Cluster, node, exists| {
             cluster.wait("the scripts", |it| {
                 it.call(node, &format!("SCRIPT EXISTS {loaded} {evaluated}"))
                     == Value::Array(vec![Value::Integer(exists); 2])
             });
         };
-        await_scripts(&cluster, SOURCE_REPLICA, 1);
+        wait_for_scripts(&cluster, SOURCE_REPLICA, 1);
         cluster.migrate(TARGET, MOVING);
         assert_eq!(count(&cluster, TARGET, &format!("EVALSHA {loaded} 1 b")), 1);
-        await_scripts(&cluster, TARGET_REPLICA, 1);
+        wait_for_scripts(&cluster, TARGET_REPLICA, 1);
 
         cluster.kill(TARGET_REPLICA);
         cluster.restart(TARGET_REPLICA).expect("the node restarts");
-        await_scripts(&cluster, TARGET_REPLICA, 1);
+        wait_for_scripts(&cluster, TARGET_REPLICA, 1);
         let added = cluster.join(&[]);
         cluster.call_ok(added, &format!("CLUSTER REPLICATE {}", cluster.id(TARGET)));
-        await_scripts(&cluster, added, 1);
+        wait_for_scripts(&cluster, added, 1);
 
         cluster.call_ok(TARGET, "SCRIPT FLUSH");
-        await_scripts(&cluster, added, 0);
+        wait_for_scripts(&cluster, added, 0);
     }
 }

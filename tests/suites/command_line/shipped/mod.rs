@@ -4,7 +4,8 @@
 //! file from conda-forge's `redis-server` 7.2.11 (BSD-3-Clause). Apart from paths, Valkey 7.2 matches Redis 7.2, and
 //! Debian's Valkey 9.1.2 matches 9.0.
 
-use super::process::{Node, TempDir};
+use super::process::Node;
+use almandine_tests::process::Directory;
 
 const FILES: &[(&str, &str)] = &[
     ("redis-5.0", include_str!("redis-5.0.conf")),
@@ -19,7 +20,7 @@ const FILES: &[(&str, &str)] = &[
 ];
 
 /// Rewrites every path in a config file to point into `dir`.
-fn relocate_paths(file: &str, dir: &TempDir) -> String {
+fn relocate_paths(file: &str, dir: &Directory) -> String {
     let path_in_dir = |name: &str| format!("{} ", dir.path(name).display());
     let lines = file.lines().map(|line| match line.split_once(' ') {
         Some(("pidfile", _)) => format!("pidfile {}", path_in_dir("server.pid")),
@@ -35,9 +36,9 @@ fn relocate_paths(file: &str, dir: &TempDir) -> String {
 #[test]
 fn starts_with_stock_config_files() {
     for (name, file) in FILES {
-        let dir = TempDir::new(name);
+        let dir = Directory::new();
         let foreground = ["--daemonize", "no"];
-        let mut node = Node::start(name, &relocate_paths(file, &dir), &[], &foreground, "");
+        let mut node = Node::start(&relocate_paths(file, &dir), &[], &foreground, "");
         for (parameter, value) in [
             ("databases", "16"),
             ("maxmemory", "0"),
@@ -52,7 +53,7 @@ fn starts_with_stock_config_files() {
             assert_eq!(node.get(parameter), value, "{name}: {parameter}");
         }
         assert!(dir.path("server.pid").exists(), "{name}");
-        node.signal("TERM");
-        assert_eq!(node.wait(), Some(0), "{name}");
+        node.signal(libc::SIGTERM);
+        assert_eq!(node.exit_code(), Some(0), "{name}");
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use almandine_cluster::health::Health;
 use almandine_tests::exposition::Exposition;
+use almandine_tests::process::retry;
 use almandine_tests::process::{Directory, Tool, wait_until};
 use serde_json::{Value, json};
 
@@ -22,13 +23,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 const KEYS: [&str; 3] = ["{b}", "{c}", "{a}"];
 
 /// Waits until all judges give the verdict `health`, and `status` prints `text`.
-pub(super) fn await_agreement(stage: &Stage, health: Health, text: &str) {
-    let mut result = Ok(());
-    wait_until(TIMEOUT, || {
-        result = compare(stage, health, text);
-        result.is_ok()
-    });
-    if let Err(disagreement) = result {
+pub(super) fn wait_for_agreement(stage: &Stage, health: Health, text: &str) {
+    if let Err(disagreement) = retry(|| compare(stage, health, text)) {
         panic!(
             "expected {health}, but {disagreement}\n{}",
             stage.nodes.logs()

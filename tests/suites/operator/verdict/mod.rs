@@ -36,7 +36,7 @@ macro_rules! situations {
             #[test]
             #[ignore = "needs promtool"]
             fn has_one_verdict() {
-                judges::await_agreement(&(SITUATION.stage)(), SITUATION.health, SITUATION.text);
+                judges::wait_for_agreement(&(SITUATION.stage)(), SITUATION.health, SITUATION.text);
             }
         })+
     };

@@ -2,12 +2,13 @@
 
 use std::fs::{self, File};
 
+use almandine_tests::process::wait_for_field;
 use almandine_tests::process::{
     Directory, Server, ServerBuilder, ServerProcess, StartError, wait_until,
 };
 use almandine_tests::resp::Value;
 
-use crate::persistence::routine_operations::{TIMEOUT, keys, ok, wait_for_aof, wait_for_field};
+use crate::persistence::routine_operations::{TIMEOUT, keys, ok, wait_for_aof};
 
 const MANIFEST: &str = "appendonlydir/appendonly.aof.manifest";
 const STREAM: &str = "# stream 7c0f423d68d632cbeeac716e1eccd5119cd04c11\n";

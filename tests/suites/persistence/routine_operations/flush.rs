@@ -2,10 +2,11 @@
 
 use std::fs;
 
+use almandine_tests::process::wait_for_field;
 use almandine_tests::process::{Server, ServerBuilder, ServerProcess, wait_until};
 use almandine_tests::resp::Value;
 
-use crate::persistence::routine_operations::{TIMEOUT, error, field, keys, ok, wait_for_field};
+use crate::persistence::routine_operations::{TIMEOUT, error, field, keys, ok};
 
 /// Starts a node with save points and a snapshot of 100 keys.
 fn with_snapshot(args: &[&str]) -> ServerProcess {

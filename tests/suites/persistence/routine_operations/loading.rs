@@ -6,11 +6,12 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
 
 use almandine_probe::free_port;
+use almandine_tests::process::wait_for_field;
 use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, wait_for};
 use almandine_tests::resp::Client;
 
 use crate::persistence::routine_operations::{
-    TIMEOUT, error, field, keys, ok, wait_for_aof, wait_for_backup_state, wait_for_field,
+    TIMEOUT, error, field, keys, ok, wait_for_aof, wait_for_backup_state,
 };
 
 /// Enough keys that loading takes many time slices, between which clients are served.

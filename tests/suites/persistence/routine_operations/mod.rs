@@ -9,6 +9,7 @@ mod module_blocks;
 
 use std::time::Duration;
 
+use almandine_tests::process::wait_for_field;
 use almandine_tests::process::{ServerProcess, wait_until};
 use almandine_tests::resp::{Client, Value, info_field};
 
@@ -35,13 +36,6 @@ fn error(client: &mut Client, line: &str) -> String {
 fn field(client: &mut Client, name: &str) -> Option<String> {
     let info = ok(client, "INFO").text().expect("a string reply");
     info_field(&info, name).map(str::to_owned)
-}
-
-/// Waits until a field of INFO has this value.
-#[track_caller]
-fn wait_for_field(client: &mut Client, name: &str, value: &str) {
-    let reached = wait_until(TIMEOUT, || field(client, name).as_deref() == Some(value));
-    assert!(reached, "{name} is {:?}, not {value}", field(client, name));
 }
 
 /// Waits until an append-only file that was turned on at run time is complete.

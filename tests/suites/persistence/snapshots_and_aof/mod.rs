@@ -9,6 +9,7 @@ use std::io::{Read, Write};
 use std::time::Duration;
 
 use almandine_tests::contents::{Contents, differences, fill, read_contents, samples};
+use almandine_tests::process::wait_for_field;
 use almandine_tests::process::{
     Directory, Server, ServerBuilder, ServerProcess, StartError, TestNode, wait_until,
 };
@@ -29,13 +30,6 @@ fn field(client: &mut Client, name: &str) -> String {
         .text()
         .expect("a string reply");
     info_field(&info, name).expect(name).to_owned()
-}
-
-/// Waits until a field of INFO persistence has this value.
-#[track_caller]
-fn wait_for_field(client: &mut Client, name: &str, value: &str) {
-    let reached = wait_until(TIMEOUT, || field(client, name) == value);
-    assert!(reached, "{name} is {} and not {value}", field(client, name));
 }
 
 /// Returns a client once the server has finished loading.

@@ -69,7 +69,7 @@ fn main() -> ExitCode {
 }
 
 fn run(args: &[String]) -> Result<(), Failure> {
-    let mut flags = Flags::parse(args, &[])?;
+    let mut flags = Flags::parse(args)?;
     let mode = flags.positional("throughput");
     let named = flags.all("server");
     let specs = match named.is_empty() {

@@ -1,4 +1,4 @@
-//! Command-line parsing for the tools: `--name value`, `--switch` and positional arguments.
+//! Command-line parsing for the benchmarks: `--name value` and positional arguments.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -10,17 +10,13 @@ pub struct Flags {
 }
 
 impl Flags {
-    /// Reads `args`; the flags named in `switches` take no value.
-    pub fn parse(args: &[String], switches: &[&str]) -> Result<Flags, String> {
+    pub fn parse(args: &[String]) -> Result<Flags, String> {
         let mut values: BTreeMap<String, Vec<String>> = BTreeMap::new();
         let mut rest = Vec::new();
         let mut args = args.iter();
         while let Some(arg) = args.next() {
             match arg.strip_prefix("--") {
                 None => rest.push(arg.clone()),
-                Some(name) if switches.contains(&name) => {
-                    values.entry(name.to_owned()).or_default();
-                }
                 Some(name) => {
                     let value = args.next().ok_or(format!("--{name} needs a value"))?;
                     values
@@ -31,11 +27,6 @@ impl Flags {
             }
         }
         Ok(Flags { values, rest })
-    }
-
-    /// Whether a switch was given.
-    pub fn switch(&mut self, name: &str) -> bool {
-        self.values.remove(name).is_some()
     }
 
     /// The value of a flag, `default` if it was not given.

@@ -25,7 +25,7 @@
 //!   exposition.rs    a strict parser for the Prometheus text format
 //!   scrapes.rs       the effect of metrics scrapes on write latency
 //!   load.rs          background load for tests
-//!   flags.rs         command-line flags of the tools and benchmarks
+//!   flags.rs         command-line flags of the benchmarks
 //!   facts.rs         command metadata as reported by a server
 //!   repository.rs    where the sources and the manual are
 //!   sys/             system calls that the standard library does not offer

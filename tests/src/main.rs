@@ -2,11 +2,12 @@
 
 use std::process::ExitCode;
 
+use clap::Parser;
+
 mod cli;
 
 fn main() -> ExitCode {
-    let args: Vec<String> = std::env::args().skip(1).collect();
-    match cli::run(&args) {
+    match cli::Tool::parse().run() {
         Ok(code) => code,
         Err(reason) => {
             eprintln!("{reason}");

@@ -1,38 +1,51 @@
 //! `clients`: measures how long client libraries cannot write after a fault.
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use almandine_tests::clients::{Fault, Library, Mode, Plan, Servers, run_plan};
-use almandine_tests::flags::Flags;
 use almandine_tests::process::Server;
+use clap::Args;
 
 use super::Failure;
 
-pub(super) const HELP: &str = "\
-clients [--mode group|cluster|standalone] [--times 20] [--faults killed,switched,frozen,migrated]
-    [--programs go-redis,rueidis,asynq,jedis,lettuce,redisson,spring] [--peer /path/to/redis-server]... [--witness]
-    Runs a writer for each client library, injects each fault --times times, and reports write gaps and lost writes.
-    A group also takes the programs redis-py, redis-py-asyncio, ioredis, node-redis, redis-rs and celery, and is
-    compared with three --peer servers with three Sentinels. Set CLIENT_DEFAULTS=1 for the libraries' default settings.
-    --witness adds a run in which clients know only the Sentinel port of a witness.
-";
+/// Runs a writer for each client library through faults, and reports write gaps and lost writes
+///
+/// `CLIENT_DEFAULTS=1` selects the libraries' default settings.
+#[derive(Args)]
+pub(super) struct Clients {
+    /// `group`, `cluster` or `standalone`
+    #[arg(long, default_value = "group")]
+    mode: Mode,
+    /// How often each fault is injected
+    #[arg(long, default_value_t = 20)]
+    times: usize,
+    /// The default is all that the mode has: killed, switched, frozen, migrated
+    #[arg(long, value_delimiter = ',')]
+    faults: Option<Vec<Fault>>,
+    /// The default is go-redis, rueidis, asynq, jedis, lettuce, redisson and spring. A group also takes redis-py,
+    /// redis-py-asyncio, ioredis, node-redis, redis-rs and celery
+    #[arg(long, value_delimiter = ',')]
+    programs: Option<Vec<Library>>,
+    /// Compares a group with three of these servers and three Sentinels; may be repeated. Such a run can fail, because
+    /// node-redis does not always recover from a frozen primary that the Sentinels still consider alive
+    #[arg(long)]
+    peer: Vec<PathBuf>,
+    /// Adds a run in which clients know only the Sentinel port of a witness
+    #[arg(long)]
+    witness: bool,
+}
 
-pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &["witness"])?;
-    let mode = flags.value("mode", Mode::Group)?;
-    let times = flags.value("times", 20)?;
-    let redis_servers: Vec<Server> = flags.all("peer").into_iter().map(Server::at).collect();
-    let all_faults: Vec<&str> = mode.faults().iter().map(|it| it.name()).collect();
-    let faults: Vec<Fault> = flags.list("faults", &all_faults.join(","))?;
-    let libraries: Vec<Library> = flags.list(
-        "programs",
-        &Library::GO_AND_JAVA.map(Library::name).join(","),
-    )?;
-    let witness = flags
-        .switch("witness")
+pub(super) fn run(args: Clients) -> Result<ExitCode, Failure> {
+    let mode = args.mode;
+    let faults = args.faults.unwrap_or_else(|| mode.faults().to_vec());
+    let libraries = args
+        .programs
+        .unwrap_or_else(|| Library::GO_AND_JAVA.to_vec());
+    let witness = args
+        .witness
         .then(|| Servers::OursWithWitness(mode.durable_args()));
-    flags.finish()?;
-    let references = redis_servers.into_iter().map(Servers::Sentinel);
+    let references = args.peer.into_iter().map(Server::at).map(Servers::Sentinel);
     for servers in references
         .chain([Servers::Ours(mode.durable_args())])
         .chain(witness)
@@ -43,7 +56,7 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
             servers,
             libraries: libraries.clone(),
             faults: faults.clone(),
-            times,
+            times: args.times,
         };
         let report = run_plan(&plan, |line| eprintln!("{line}"))?;
         eprintln!("{report}");

@@ -1,24 +1,23 @@
 //! `corpus`: writes seed inputs for the fuzzers.
 
 use std::fs;
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use almandine_tests::corpus::TARGETS;
+use clap::Args;
 
 use super::Failure;
 
-pub(super) const HELP: &str = "\
-corpus DIRECTORY
-    Writes valid seed inputs for the targets in tests/fuzz, one subdirectory per target.
-";
+/// Writes valid seed inputs for the targets in tests/fuzz, in one subdirectory for each
+#[derive(Args)]
+pub(super) struct Corpus {
+    directory: PathBuf,
+}
 
-pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
-    let [root] = args else {
-        return Err(HELP.to_owned());
-    };
+pub(super) fn run(args: Corpus) -> Result<ExitCode, Failure> {
     for (target, inputs) in TARGETS {
-        let dir = Path::new(root).join(target);
+        let dir = args.directory.join(target);
         let failed = |error| format!("{}: {error}", dir.display());
         fs::create_dir_all(&dir).map_err(failed)?;
         for (number, input) in inputs().iter().enumerate() {

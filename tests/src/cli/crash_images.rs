@@ -2,44 +2,39 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use almandine_tests::crash_images::{
     DiskKind, KillsPlan, Plan, kill_repeatedly, run as run_plan, write,
 };
+use clap::Args;
 
-use super::Failure;
-use almandine_tests::flags::Flags;
-
-pub(super) const HELP: &str = "\
-crash-images [--count 10000] [--seed N] [--keep DIR]
-    Records the system calls of a process that commits to a metadata store, and builds --count disk images that a
-    power loss could leave. Each must open and contain every acknowledged commit. Failing images are saved in DIR.
-    Needs strace.
-meta-store-kills [--times 1000] [--seed N]
-    Kills a metadata store writer at random moments and checks that every acknowledged commit survives.
-meta-store-writer DIR --seed N --commits N
-    The writer process that crash-images and meta-store-kills start.
-";
+use super::{Failure, Seed};
 
 fn program() -> Result<PathBuf, Failure> {
     std::env::current_exe().map_err(|error| error.to_string())
 }
 
-fn time() -> u64 {
-    let time = SystemTime::now().duration_since(UNIX_EPOCH);
-    time.map_or(0, |time| time.as_secs())
+/// Builds disk images that a power loss could leave of a metadata store; needs strace
+///
+/// Each must open and contain every acknowledged commit.
+#[derive(Args)]
+pub(super) struct CrashImages {
+    #[arg(long, default_value_t = 10_000)]
+    count: usize,
+    #[command(flatten)]
+    seed: Seed,
+    /// A directory for the images that fail
+    #[arg(long)]
+    keep: Option<PathBuf>,
 }
 
-pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &[])?;
+pub(super) fn run(args: CrashImages) -> Result<ExitCode, Failure> {
     let plan = Plan {
-        count: flags.value("count", 10_000)?,
-        seed: flags.value("seed", time())?,
+        count: args.count,
+        seed: args.seed.get(),
         disk: DiskKind::Reliable,
-        keep: flags.optional("keep")?,
+        keep: args.keep,
     };
-    flags.finish()?;
     eprintln!("seed {}", plan.seed);
     let report = run_plan(&plan, &program()?, |line| eprintln!("{line}"))?;
     eprintln!("{report}");
@@ -49,23 +44,37 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
     })
 }
 
-pub(super) fn run_kills(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &[])?;
+/// Kills a writer of the metadata store at random moments, and checks that every acknowledged commit survives
+#[derive(Args)]
+pub(super) struct MetaStoreKills {
+    #[arg(long, default_value_t = 1_000)]
+    times: usize,
+    #[command(flatten)]
+    seed: Seed,
+}
+
+pub(super) fn run_kills(args: MetaStoreKills) -> Result<ExitCode, Failure> {
     let plan = KillsPlan {
-        times: flags.value("times", 1_000)?,
-        seed: flags.value("seed", time())?,
+        times: args.times,
+        seed: args.seed.get(),
     };
-    flags.finish()?;
     eprintln!("seed {}", plan.seed);
     eprintln!("{}", kill_repeatedly(&plan, &program()?)?);
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) fn run_writer(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &[])?;
-    let (seed, commits) = (flags.value("seed", 0)?, flags.value("commits", 0)?);
-    let dir = PathBuf::from(flags.positional("cluster.db"));
-    flags.finish()?;
-    write(&dir, seed, commits)?;
+/// The writer process that crash-images and meta-store-kills start
+#[derive(Args)]
+pub(super) struct MetaStoreWriter {
+    #[arg(default_value = "cluster.db")]
+    dir: PathBuf,
+    #[arg(long, default_value_t = 0)]
+    seed: u64,
+    #[arg(long, default_value_t = 0)]
+    commits: u64,
+}
+
+pub(super) fn run_writer(args: MetaStoreWriter) -> Result<ExitCode, Failure> {
+    write(&args.dir, args.seed, args.commits)?;
     Ok(ExitCode::SUCCESS)
 }

@@ -1,46 +1,57 @@
 //! `differential`: compares Almandine with a Redis or Valkey server (the "peer") on random commands.
 
+use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use almandine_tests::differential::{Mode, Plan, access, forbidden, run as run_plan};
 use almandine_tests::process::Server;
+use clap::Args;
 
-use super::Failure;
-use almandine_tests::flags::Flags;
+use super::{Failure, Seed};
 
-pub(super) const HELP: &str = "\
-differential [--seed N] [--commands 200000] [--findings 10] [--peer PATH]... [--group | --compress] [--access | --forbidden]
-    Sends random commands to Almandine and a reference server (default: redis-server) and compares their output.
-    Stops after --findings differences. A --peer named almandine runs as a standalone node. The default seed is the
-    current time.
-    --group      runs Almandine as the primary of a replication group
-    --compress   compresses every value of Almandine after each command
-    --access     compares the permissions of random ACL users
-    --forbidden  checks that a restricted user cannot reach other keys; needs no peer
-";
+/// Sends random commands to Almandine and a reference server, and compares their output
+#[derive(Args)]
+pub(super) struct Differential {
+    #[command(flatten)]
+    seed: Seed,
+    #[arg(long, default_value_t = 200_000)]
+    commands: usize,
+    /// Stops after this many differences
+    #[arg(long, default_value_t = 10)]
+    findings: usize,
+    /// A reference server instead of redis-server; may be repeated. One named almandine runs as a standalone node
+    #[arg(long)]
+    peer: Vec<PathBuf>,
+    /// Runs Almandine as the primary of a replication group
+    #[arg(long)]
+    group: bool,
+    /// Compresses every value of Almandine after each command
+    #[arg(long)]
+    compress: bool,
+    /// Compares the permissions of random ACL users
+    #[arg(long)]
+    access: bool,
+    /// Checks that a restricted user can neither change nor read other keys; needs no peer
+    #[arg(long)]
+    forbidden: bool,
+}
 
-pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &["access", "compress", "forbidden", "group"])?;
-    let time = SystemTime::now().duration_since(UNIX_EPOCH);
-    let mode = if flags.switch("group") {
+pub(super) fn run(args: Differential) -> Result<ExitCode, Failure> {
+    let mode = if args.group {
         Mode::Group
-    } else if flags.switch("compress") {
+    } else if args.compress {
         Mode::Compressed
     } else {
         Mode::Standalone
     };
     let plan = Plan {
         mode,
-        seed: flags.value("seed", time.map_or(0, |time| time.as_secs()))?,
-        commands: flags.value("commands", 200_000)?,
-        findings_max: flags.value("findings", 10)?,
+        seed: args.seed.get(),
+        commands: args.commands,
+        findings_max: args.findings,
     };
-    let mut peers: Vec<Server> = flags.all("peer").into_iter().map(Server::at).collect();
-    let test_acl = flags.switch("access");
-    let test_forbidden_keys = flags.switch("forbidden");
-    flags.finish()?;
-    if test_forbidden_keys {
+    let mut peers: Vec<Server> = args.peer.into_iter().map(Server::at).collect();
+    if args.forbidden {
         eprintln!("seed {}", plan.seed);
         let probe =
             forbidden::probe(plan.seed, plan.commands).map_err(|error| error.to_string())?;
@@ -56,7 +67,7 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
     eprintln!("seed {}", plan.seed);
     let mut differences = 0;
     for peer in peers {
-        if test_acl {
+        if args.access {
             let decisions = access::compare(&plan, peer);
             let decisions = decisions.map_err(|error| error.to_string())?;
             eprintln!("{decisions}");

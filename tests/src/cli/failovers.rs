@@ -1,20 +1,16 @@
 //! `failovers`: repeated failovers and switchovers (planned failovers) under load.
 
 use std::process::ExitCode;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use almandine_cluster::topology::AckMode;
-use almandine_tests::failovers::{ClusterMode, Plan, Scenario, losses, run as run_plan};
+use almandine_tests::failovers::{Plan, Scenario, losses, run as run_plan};
+use clap::Args;
 
-use super::Failure;
-use almandine_tests::flags::Flags;
+use super::{Failure, Seed, ack_mode, cluster_mode};
 
-pub(super) const HELP: &str = "\
-failovers [--scenario NAME] [--ack-mode async|durable] [--times 20] [--seed N] [--shards 1|3] [--writers 8] [--rest-ms 0] [--group] [--tls]
-    Injects faults into a cluster (with --group, a replication group) under load, at least --rest-ms apart. Every
-    acknowledged and replicated write must be present exactly once; in durable mode, every acknowledged write. Two
-    nodes must never serve a shard at once. --tls enables TLS between nodes. --writers is per shard. The default
-    seed is the current time. Scenarios:
+const SCENARIOS: &str = "\
+Scenarios:
     automatic       kills primaries of three nodes, or of three shards of two (the default)
     witness         the same with two nodes and a witness
     reverse-failover
@@ -28,65 +24,87 @@ failovers [--scenario NAME] [--ack-mode async|durable] [--times 20] [--seed N] [
     full-sync, snapshot, rewrite
                     kills a primary during a full resync, a snapshot or an AOF rewrite
     full-primary, full-replica, slow-primary, slow-replica
-                    fills or slows a disk, and may kill the primary meanwhile
-losses [--scenario NAME,NAME...] [--times 10] [--seed N] [--writers 8]
-    Runs the named scenarios (default: all) in both ack modes and prints a table of lost writes. With all scenarios,
-    --times 16 injects more than 500 faults.
-";
+                    fills or slows a disk, and may kill the primary meanwhile";
 
-pub(super) fn now() -> u64 {
-    let time = SystemTime::now().duration_since(UNIX_EPOCH);
-    time.map_or(0, |time| time.as_secs())
+/// Injects faults under load, and reports how long writes were unavailable
+///
+/// Every acknowledged and replicated write must be present exactly once, and in durable mode every acknowledged write.
+/// Two nodes must never serve a shard at once.
+#[derive(Args)]
+#[command(after_help = SCENARIOS)]
+pub(super) struct Failovers {
+    #[arg(long, default_value_t = Scenario::Automatic)]
+    scenario: Scenario,
+    /// `async` or `durable`
+    #[arg(long, default_value = "async", value_parser = ack_mode)]
+    ack_mode: AckMode,
+    #[arg(long, default_value_t = 20)]
+    times: usize,
+    #[command(flatten)]
+    seed: Seed,
+    /// 1 or 3
+    #[arg(long, default_value_t = 1)]
+    shards: usize,
+    /// For each shard
+    #[arg(long, default_value_t = 8)]
+    writers: usize,
+    /// The least time between faults
+    #[arg(long, default_value_t = 0)]
+    rest_ms: u64,
+    /// Uses a replication group instead of a cluster
+    #[arg(long)]
+    group: bool,
+    /// Enables TLS between nodes
+    #[arg(long)]
+    tls: bool,
 }
 
-/// Parses `--ack-mode`.
-pub(super) fn ack_mode(flags: &mut Flags, default: &str) -> Result<AckMode, Failure> {
-    match flags.value("ack-mode", default.to_owned())?.as_str() {
-        "async" => Ok(AckMode::Async),
-        "durable" => Ok(AckMode::Durable),
-        other => Err(format!(
-            "unknown ack-mode {other}: expected async or durable"
-        )),
-    }
-}
-
-pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &["group", "tls"])?;
+pub(super) fn run(args: Failovers) -> Result<ExitCode, Failure> {
     let plan = Plan {
-        mode: match flags.switch("group") {
-            true => ClusterMode::Group,
-            false => ClusterMode::Cluster,
-        },
-        scenario: flags
-            .value("scenario", "automatic".to_owned())?
-            .parse::<Scenario>()?,
-        shards: flags.value("shards", 1)?,
-        times: flags.value("times", 20)?,
-        seed: flags.value("seed", now())?,
-        writers: flags.value("writers", 8)?,
-        ack_mode: ack_mode(&mut flags, "async")?,
-        min_interval: Duration::from_millis(flags.value("rest-ms", 0)?),
-        has_tls: flags.switch("tls"),
+        mode: cluster_mode(args.group),
+        scenario: args.scenario,
+        shards: args.shards,
+        times: args.times,
+        seed: args.seed.get(),
+        writers: args.writers,
+        ack_mode: args.ack_mode,
+        min_interval: Duration::from_millis(args.rest_ms),
+        has_tls: args.tls,
     };
-    flags.finish()?;
     eprintln!("seed {}", plan.seed);
     let report = run_plan(&plan, |line| eprintln!("{line}")).into_result()?;
     eprintln!("{report}");
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) fn run_losses(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &[])?;
-    let named: Vec<Scenario> = flags.list("scenario", "")?;
-    let scenarios = match named.is_empty() {
-        true => &Scenario::ALL[..],
-        false => &named,
+/// Runs the scenarios of `failovers` in both ack modes, and prints a table of lost writes
+#[derive(Args)]
+pub(super) struct Losses {
+    /// The default is all
+    #[arg(long, value_delimiter = ',')]
+    scenario: Vec<Scenario>,
+    /// With all scenarios, 16 injects more than 500 faults
+    #[arg(long, default_value_t = 10)]
+    times: usize,
+    #[command(flatten)]
+    seed: Seed,
+    #[arg(long, default_value_t = 8)]
+    writers: usize,
+}
+
+pub(super) fn run_losses(args: Losses) -> Result<ExitCode, Failure> {
+    let scenarios = if args.scenario.is_empty() {
+        &Scenario::ALL[..]
+    } else {
+        &args.scenario
     };
-    let times = flags.value("times", 10)?;
-    let seed = flags.value("seed", now())?;
-    let writers = flags.value("writers", 8)?;
-    flags.finish()?;
-    let losses = losses::run_all(scenarios, times, seed, writers, |line| eprintln!("{line}"));
+    let losses = losses::run_all(
+        scenarios,
+        args.times,
+        args.seed.get(),
+        args.writers,
+        |line| eprintln!("{line}"),
+    );
     eprintln!("{losses}");
     match losses.violation() {
         None => Ok(ExitCode::SUCCESS),

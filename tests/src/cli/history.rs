@@ -5,45 +5,52 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use almandine_tests::failovers::ClusterMode;
+use almandine_cluster::topology::AckMode;
 use almandine_tests::failovers::history::{self, Action, Checker, Plan};
-use almandine_tests::flags::Flags;
+use clap::Args;
 
-use super::Failure;
-use super::failovers::{ack_mode, now};
+use super::{Failure, Seed, ack_mode, cluster_mode};
 
-pub(super) const HELP: &str = "\
-history [--group | --shards 3] [--ack-mode durable|async] [--minutes 30] [--seed N] [--actions NAME,NAME...]
-    Records client histories on a replication group of three, or on a cluster, and checks them with Porcupine. Each round applies
-    one of the actions (default: all): kill, pause, partition, flap, failover, restart, stale-restart, outage, wipe, replace,
-    add-replica, lose-tail, clone, diverge, migrate, layout. Exits with 0 only if every history is linearizable, which async mode does not
-    promise.
-    HISTORY_CHECKER must name the program that tests/data/porcupine/install builds.
-";
+/// Records client histories under faults, and checks them with Porcupine
+///
+/// It exits with 0 only if every history is linearizable, which async mode does not promise. `HISTORY_CHECKER` must
+/// name the program that tests/data/porcupine/install builds.
+#[derive(Args)]
+pub(super) struct History {
+    /// Uses a replication group instead of a cluster
+    #[arg(long)]
+    group: bool,
+    /// The default is 3 for a cluster
+    #[arg(long)]
+    shards: Option<usize>,
+    /// `async` or `durable`
+    #[arg(long, default_value = "durable", value_parser = ack_mode)]
+    ack_mode: AckMode,
+    #[arg(long, default_value_t = 30.0)]
+    minutes: f64,
+    #[command(flatten)]
+    seed: Seed,
+    /// Each round applies one of these. The default is all: kill, pause, partition, flap, failover, restart,
+    /// stale-restart, outage, wipe, replace, add-replica, lose-tail, clone, diverge, migrate, layout
+    #[arg(long, value_delimiter = ',')]
+    actions: Vec<Action>,
+}
 
-pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &["group"])?;
-    let (mode, shards) = match flags.switch("group") {
-        true => (ClusterMode::Group, 1),
-        false => (ClusterMode::Cluster, 3),
-    };
-    let minutes: f64 = flags.value("minutes", 30.0)?;
-    let named: Vec<Action> = flags.list("actions", "")?;
+pub(super) fn run(args: History) -> Result<ExitCode, Failure> {
+    let default_shards = if args.group { 1 } else { 3 };
     let plan = Plan {
-        mode,
-        shards: flags.value("shards", shards)?,
-        ack_mode: ack_mode(&mut flags, "durable")?,
-        time: Duration::try_from_secs_f64(60.0 * minutes)
-            .map_err(|error| format!("--minutes {minutes}: {error}"))?,
-        seed: flags.value("seed", now())?,
-        actions: match named.is_empty() {
-            true => Action::all(),
-            false => named,
+        mode: cluster_mode(args.group),
+        shards: args.shards.unwrap_or(default_shards),
+        ack_mode: args.ack_mode,
+        time: Duration::try_from_secs_f64(60.0 * args.minutes)
+            .map_err(|error| format!("--minutes {}: {error}", args.minutes))?,
+        seed: args.seed.get(),
+        actions: if args.actions.is_empty() {
+            Action::all()
+        } else {
+            args.actions
         },
     };
-    if let Some(word) = flags.finish()?.first() {
-        return Err(format!("unexpected argument {word}"));
-    }
     let checker = Checker::find();
     eprintln!("seed {}", plan.seed);
     let report = history::run(&plan, &checker, |line| eprintln!("{line}"));

@@ -1,30 +1,35 @@
 //! `interrupt-resyncs`: interrupts full resyncs.
 
+use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::{SystemTime, UNIX_EPOCH};
 
-use almandine_tests::flags::Flags;
 use almandine_tests::process::Server;
 use almandine_tests::resync_faults::{Plan, run as run_plan};
+use clap::Args;
 
-use super::Failure;
+use super::{Failure, Seed};
 
-pub(super) const HELP: &str = "\
-interrupt-resyncs [--peer /path/to/redis-server] [--times 100] [--seed N]
-    Replicates from a reference server over links that break after a random number of bytes. The replica must hold
-    the complete old or new dataset, both in memory and after a restart from its AOF.
-";
+/// Replicates from a reference server over links that break after a random number of bytes
+///
+/// The replica must hold the complete old or new dataset, both in memory and after a restart from its AOF.
+#[derive(Args)]
+pub(super) struct InterruptResyncs {
+    /// The reference server instead of redis-server
+    #[arg(long)]
+    peer: Option<PathBuf>,
+    #[arg(long, default_value_t = 100)]
+    times: u64,
+    #[command(flatten)]
+    seed: Seed,
+}
 
-pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &[])?;
-    let time = SystemTime::now().duration_since(UNIX_EPOCH);
-    let peer = flags.optional::<String>("peer")?.map(Server::at);
+pub(super) fn run(args: InterruptResyncs) -> Result<ExitCode, Failure> {
+    let peer = args.peer.map(Server::at);
     let plan = Plan {
         peer: peer.unwrap_or_else(Server::redis),
-        times: flags.value("times", 100)?,
-        seed: flags.value("seed", time.map_or(0, |time| time.as_secs()))?,
+        times: args.times,
+        seed: args.seed.get(),
     };
-    flags.finish()?;
     eprintln!("seed {}", plan.seed);
     let report = run_plan(&plan, |line| eprintln!("{line}"))?;
     eprintln!("{report}");

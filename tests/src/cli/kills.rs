@@ -1,29 +1,35 @@
 //! `kills`: repeated `kill -9` under load.
 
 use std::process::ExitCode;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use almandine_tests::kills::{Plan, run as run_plan};
+use clap::Args;
 
-use super::Failure;
-use almandine_tests::flags::Flags;
+use super::{Failure, Seed};
 
-pub(super) const HELP: &str = "\
-kills [--times 200] [--seed N] [--writers 4] [--writes 30000]
-    Kills a node at a random moment, after at most --writes acknowledged writes, and restarts it from its AOF. Every
-    acknowledged write must be present exactly once. The default seed is the current time.
-";
+/// Kills a node at random moments, and restarts it from its AOF
+///
+/// Every acknowledged write must be present exactly once.
+#[derive(Args)]
+pub(super) struct Kills {
+    #[arg(long, default_value_t = 200)]
+    times: usize,
+    #[command(flatten)]
+    seed: Seed,
+    #[arg(long, default_value_t = 4)]
+    writers: usize,
+    /// The most acknowledged writes before a kill
+    #[arg(long, default_value_t = 30_000)]
+    writes: u64,
+}
 
-pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &[])?;
-    let time = SystemTime::now().duration_since(UNIX_EPOCH);
+pub(super) fn run(args: Kills) -> Result<ExitCode, Failure> {
     let plan = Plan {
-        times: flags.value("times", 200)?,
-        seed: flags.value("seed", time.map_or(0, |time| time.as_secs()))?,
-        writers: flags.value("writers", 4)?,
-        writes_max: flags.value("writes", 30_000)?,
+        times: args.times,
+        seed: args.seed.get(),
+        writers: args.writers,
+        writes_max: args.writes,
     };
-    flags.finish()?;
     eprintln!("seed {}", plan.seed);
     let report = run_plan(&plan, |line| eprintln!("{line}"))?;
     eprintln!("{report}");

@@ -2,24 +2,35 @@
 
 use std::process::ExitCode;
 
-use almandine_tests::flags::Flags;
 use almandine_tests::maintenance::{self, Options};
+use clap::Args;
 
 use super::Failure;
 
-pub(super) const HELP: &str = "\
-maintenance [--keys 10000000] [--ack-modes async,durable] [--keys-per-write 4] [--seed 1]
-    Under continuous writes to a replication group: restarts a replica, kills the primary, brings it back, adds a replica, and
-    restarts every node. Fails if durable mode loses a write, a restart costs a full resync, a write waits for more than a
-    second, or the primary's resident memory grows by 15 %.
-";
+/// Maintains a large replication group under continuous writes
+///
+/// It restarts a replica, kills the primary, brings it back, adds a replica, and restarts every node. It fails if
+/// durable mode loses a write, a restart costs a full resync, a write waits for more than a second, or the primary's
+/// resident memory grows by 15 %. The default size needs about 8 GB of memory.
+#[derive(Args)]
+pub(super) struct Maintenance {
+    #[arg(long, default_value_t = 10_000_000)]
+    keys: usize,
+    #[arg(long, value_delimiter = ',', default_value = "async,durable")]
+    ack_modes: Vec<String>,
+    #[arg(long, default_value_t = 4)]
+    keys_per_write: usize,
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+}
 
-pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &[])?;
-    let (keys, seed) = (flags.value("keys", 10_000_000)?, flags.value("seed", 1)?);
-    let keys_per_write = flags.value("keys-per-write", 4)?;
-    let ack_modes: Vec<String> = flags.list("ack-modes", "async,durable")?;
-    flags.finish()?;
+pub(super) fn run(args: Maintenance) -> Result<ExitCode, Failure> {
+    let Maintenance {
+        keys,
+        ack_modes,
+        keys_per_write,
+        seed,
+    } = args;
     let mut failures = Vec::new();
     for ack_mode in ack_modes {
         eprintln!("ack-mode {ack_mode}, {keys} keys, seed {seed}");

@@ -21,79 +21,122 @@ mod transcripts;
 mod verification;
 
 use std::process::ExitCode;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use almandine_cluster::topology::AckMode;
+use almandine_tests::cluster::ClusterMode;
+use clap::{Args, Parser};
 
 /// An error message for the user.
 type Failure = String;
 
-const HELP: &str = "\
-Test tools: cargo run -p almandine-tests -- TOOL ... (help: this text)
-Benchmarks: cargo bench -p almandine-tests -- help
+/// Longer runs of Almandine's tests. `cargo bench -p almandine-tests -- help` lists the benchmarks.
+#[derive(Parser)]
+#[command(args_override_self = true)]
+pub(crate) enum Tool {
+    Transcripts(transcripts::Transcripts),
+    Differential(differential::Differential),
+    Corpus(corpus::Corpus),
+    Kills(kills::Kills),
+    InterruptResyncs(interrupt_resyncs::InterruptResyncs),
+    Maintenance(maintenance::Maintenance),
+    Replacements(replacements::Replacements),
+    Reshape(scaling::Reshape),
+    MigrationFaults(scaling::MigrationFaults),
+    MigrationSpeed(scaling::MigrationSpeed),
+    LargeValue(scaling::LargeValue),
+    Formation(scaling::Formation),
+    Upgrade(scaling::Upgrade),
+    VerifyChurn(verification::VerifyChurn),
+    VerifyScale(verification::VerifyScale),
+    Tier(tier::Tier),
+    Pods(pods::Pods),
+    Pressure(pressure::Pressure),
+    ClusterKills(cluster_kills::ClusterKills),
+    Failovers(failovers::Failovers),
+    Losses(failovers::Losses),
+    History(history::History),
+    Clients(clients::Clients),
+    Scrapes(scrapes::Scrapes),
+    Soak(soak::Soak),
+    CrashImages(crash_images::CrashImages),
+    MetaStoreKills(crash_images::MetaStoreKills),
+    MetaStoreWriter(crash_images::MetaStoreWriter),
+}
 
-transcripts FILE-OR-DIR... [--server PATH] [--resp 2|3] [--update] [--confirm]
-    Runs transcripts against the server at PATH (default: Almandine), in RESP2 and RESP3 unless --resp selects one.
-    --update records that server's replies in the files. --confirm marks the sections that it matches.
-";
-
-/// Runs the tool that `args` name.
-pub(crate) fn run(args: &[String]) -> Result<ExitCode, Failure> {
-    match args.split_first() {
-        Some((tool, args)) if tool == "transcripts" => transcripts::run(args),
-        Some((tool, args)) if tool == "differential" => differential::run(args),
-        Some((tool, args)) if tool == "corpus" => corpus::run(args),
-        Some((tool, args)) if tool == "kills" => kills::run(args),
-        Some((tool, args)) if tool == "interrupt-resyncs" => interrupt_resyncs::run(args),
-        Some((tool, args)) if tool == "maintenance" => maintenance::run(args),
-        Some((tool, args)) if tool == "replacements" => replacements::run(args),
-        Some((tool, args)) if tool == "reshape" => scaling::run_reshape(args),
-        Some((tool, args)) if tool == "migration-faults" => scaling::run_faults(args),
-        Some((tool, args)) if tool == "migration-speed" => scaling::run_speed(args),
-        Some((tool, args)) if tool == "large-value" => scaling::run_large_value(args),
-        Some((tool, args)) if tool == "formation" => scaling::run_formation(args),
-        Some((tool, args)) if tool == "upgrade" => scaling::run_upgrade(args),
-        Some((tool, args)) if tool == "verify-churn" => verification::run_churn(args),
-        Some((tool, args)) if tool == "verify-scale" => verification::run_scale(args),
-        Some((tool, args)) if tool == "tier" => tier::run(args),
-        Some((tool, args)) if tool == "pods" => pods::run(args),
-        Some((tool, args)) if tool == "pressure" => pressure::run(args),
-        Some((tool, args)) if tool == "cluster-kills" => cluster_kills::run(args),
-        Some((tool, args)) if tool == "failovers" => failovers::run(args),
-        Some((tool, args)) if tool == "history" => history::run(args),
-        Some((tool, args)) if tool == "losses" => failovers::run_losses(args),
-        Some((tool, args)) if tool == "scrapes" => scrapes::run(args),
-        Some((tool, args)) if tool == "clients" => clients::run(args),
-        Some((tool, args)) if tool == "soak" => soak::run(args),
-        Some((tool, args)) if tool == "crash-images" => crash_images::run(args),
-        Some((tool, args)) if tool == "meta-store-kills" => crash_images::run_kills(args),
-        Some((tool, args)) if tool == "meta-store-writer" => crash_images::run_writer(args),
-        Some((tool, _)) if tool == "help" => {
-            eprint!("{}", help());
-            Ok(ExitCode::SUCCESS)
+impl Tool {
+    pub(crate) fn run(self) -> Result<ExitCode, Failure> {
+        match self {
+            Tool::Transcripts(args) => transcripts::run(args),
+            Tool::Differential(args) => differential::run(args),
+            Tool::Corpus(args) => corpus::run(args),
+            Tool::Kills(args) => kills::run(args),
+            Tool::InterruptResyncs(args) => interrupt_resyncs::run(args),
+            Tool::Maintenance(args) => maintenance::run(args),
+            Tool::Replacements(args) => replacements::run(args),
+            Tool::Reshape(args) => scaling::run_reshape(args),
+            Tool::MigrationFaults(args) => scaling::run_faults(args),
+            Tool::MigrationSpeed(args) => scaling::run_speed(args),
+            Tool::LargeValue(args) => scaling::run_large_value(args),
+            Tool::Formation(args) => scaling::run_formation(args),
+            Tool::Upgrade(args) => scaling::run_upgrade(args),
+            Tool::VerifyChurn(args) => verification::run_churn(args),
+            Tool::VerifyScale(args) => verification::run_scale(args),
+            Tool::Tier(args) => tier::run(args),
+            Tool::Pods(args) => pods::run(args),
+            Tool::Pressure(args) => pressure::run(args),
+            Tool::ClusterKills(args) => cluster_kills::run(args),
+            Tool::Failovers(args) => failovers::run(args),
+            Tool::Losses(args) => failovers::run_losses(args),
+            Tool::History(args) => history::run(args),
+            Tool::Clients(args) => clients::run(args),
+            Tool::Scrapes(args) => scrapes::run(args),
+            Tool::Soak(args) => soak::run(args),
+            Tool::CrashImages(args) => crash_images::run(args),
+            Tool::MetaStoreKills(args) => crash_images::run_kills(args),
+            Tool::MetaStoreWriter(args) => crash_images::run_writer(args),
         }
-        _ => Err(help()),
     }
 }
 
-fn help() -> String {
-    [
-        HELP,
-        differential::HELP,
-        corpus::HELP,
-        kills::HELP,
-        interrupt_resyncs::HELP,
-        maintenance::HELP,
-        replacements::HELP,
-        scaling::HELP,
-        verification::HELP,
-        tier::HELP,
-        pods::HELP,
-        pressure::HELP,
-        cluster_kills::HELP,
-        failovers::HELP,
-        history::HELP,
-        clients::HELP,
-        scrapes::HELP,
-        soak::HELP,
-        crash_images::HELP,
-    ]
-    .concat()
+#[derive(Args)]
+struct Seed {
+    /// The default is the current time
+    #[arg(long)]
+    seed: Option<u64>,
+}
+
+impl Seed {
+    fn get(&self) -> u64 {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+        self.seed.unwrap_or(now.map_or(0, |now| now.as_secs()))
+    }
+}
+
+fn ack_mode(name: &str) -> Result<AckMode, Failure> {
+    match name {
+        "async" => Ok(AckMode::Async),
+        "durable" => Ok(AckMode::Durable),
+        _ => Err("expected async or durable".to_owned()),
+    }
+}
+
+fn cluster_mode(is_group: bool) -> ClusterMode {
+    if is_group {
+        ClusterMode::Group
+    } else {
+        ClusterMode::Cluster
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    #[test]
+    fn the_flags_are_consistent() {
+        Tool::command().debug_assert();
+    }
 }

@@ -3,20 +3,28 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use almandine_tests::flags::Flags;
 use almandine_tests::pods::{Plan, Step, run_plan};
+use clap::Args;
 
 use super::Failure;
 
-pub(super) const HELP: &str = "\
-pods [--manifest group|cluster] [--rounds 10] [--dns-ttl 30]
-    Runs the pods and hooks of the Helm chart in network namespaces (needs root and helm). While clients write, replaces
-    the pods at new addresses and scales up and down. Every acknowledged write must be present exactly once.
-";
+/// Runs the pods and hooks of the Helm chart in network namespaces; needs root and helm
+///
+/// While clients write, it replaces the pods at new addresses and scales up and down. Every acknowledged write must be
+/// present exactly once.
+#[derive(Args)]
+pub(super) struct Pods {
+    /// `group` or `cluster`
+    #[arg(long, default_value = "group")]
+    manifest: String,
+    #[arg(long, default_value_t = 10)]
+    rounds: usize,
+    /// In seconds
+    #[arg(long, default_value_t = 30)]
+    dns_ttl: u64,
+}
 
-pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &[])?;
-    let mode = flags.value("manifest", "group".to_owned())?;
+pub(super) fn run(args: Pods) -> Result<ExitCode, Failure> {
     let round = [
         Step::RollingUpdate,
         Step::Scale("group.replicas=4,cluster.shards=4"),
@@ -27,11 +35,10 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         Step::Outage,
     ];
     let plan = Plan {
-        values: format!("mode={mode}"),
-        dns_ttl: Duration::from_secs(flags.value("dns-ttl", 30)?),
-        steps: round.repeat(flags.value("rounds", 10)?),
+        values: format!("mode={}", args.manifest),
+        dns_ttl: Duration::from_secs(args.dns_ttl),
+        steps: round.repeat(args.rounds),
     };
-    flags.finish()?;
     let report = run_plan(&plan, &|line| eprintln!("{line}"))?;
     eprintln!("{report}");
     Ok(ExitCode::SUCCESS)

@@ -3,39 +3,55 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use almandine_tests::flags::Flags;
 use almandine_tests::pressure::{DiskKind, Plan, run_plan};
+use clap::Args;
 
-use super::Failure;
-use super::failovers::now;
+use super::{Failure, Seed};
 
-pub(super) const HELP: &str = "\
-pressure [--minutes 10] [--disk-s 10] [--limit-s 5] [--life-s 60] [--timeout-s 1] [--seed N] [--writers 4] [--tmpfs]
-    Under write load, fills and frees the disk every --disk-s seconds, changes maxmemory every --limit-s seconds and
-    kills the node every --life-s seconds. Fails if an acknowledged write is lost, a reply takes more than
-    --timeout-s seconds, or memory exceeds its limit by more than 5%. A file size limit simulates the full disk,
-    or with --tmpfs, which needs root, a small file system.
-";
+/// Fills the disk, changes maxmemory and kills a node, all under write load
+///
+/// It fails if an acknowledged write is lost, a reply is late, or memory exceeds its limit by more than 5 %.
+#[derive(Args)]
+pub(super) struct Pressure {
+    #[arg(long, default_value_t = 10)]
+    minutes: u64,
+    /// Seconds between filling and freeing the disk
+    #[arg(long, default_value_t = 10)]
+    disk_s: u64,
+    /// Seconds between changes of maxmemory
+    #[arg(long, default_value_t = 5)]
+    limit_s: u64,
+    /// Seconds between kills
+    #[arg(long, default_value_t = 60)]
+    life_s: u64,
+    /// Seconds that a reply may take
+    #[arg(long, default_value_t = 1)]
+    timeout_s: u64,
+    #[command(flatten)]
+    seed: Seed,
+    #[arg(long, default_value_t = 4)]
+    writers: usize,
+    /// Uses a small file system instead of a file size limit; needs root
+    #[arg(long)]
+    tmpfs: bool,
+}
 
-pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &["tmpfs"])?;
-    let minutes: u64 = flags.value("minutes", 10)?;
+pub(super) fn run(args: Pressure) -> Result<ExitCode, Failure> {
     let plan = Plan {
-        disk_kind: if flags.switch("tmpfs") {
+        disk_kind: if args.tmpfs {
             DiskKind::Tmpfs
         } else {
             DiskKind::FileLimit
         },
-        time: Duration::from_secs(60 * minutes),
-        disk: Duration::from_secs(flags.value("disk-s", 10)?),
-        limit: Duration::from_secs(flags.value("limit-s", 5)?),
+        time: Duration::from_secs(60 * args.minutes),
+        disk: Duration::from_secs(args.disk_s),
+        limit: Duration::from_secs(args.limit_s),
         eviction_grace: Duration::from_secs(1),
-        lifetime: Duration::from_secs(flags.value("life-s", 60)?),
-        seed: flags.value("seed", now())?,
-        writers: flags.value("writers", 4)?,
-        max_latency: Duration::from_secs(flags.value("timeout-s", 1)?),
+        lifetime: Duration::from_secs(args.life_s),
+        seed: args.seed.get(),
+        writers: args.writers,
+        max_latency: Duration::from_secs(args.timeout_s),
     };
-    flags.finish()?;
     eprintln!("seed {}", plan.seed);
     let report = run_plan(&plan, |line| eprintln!("{line}"))?;
     eprintln!("{report}");

@@ -5,23 +5,26 @@
 use std::process::ExitCode;
 
 use almandine_tests::cluster::ClusterMode;
-use almandine_tests::flags::Flags;
 use almandine_tests::maintenance::replacement;
+use clap::Args;
 
 use super::Failure;
 
-pub(super) const HELP: &str = "\
-replacements [--rounds 10] [--seed 1]
-    Replaces every node of a durable group, then of a 3+3 cluster, in random order: at the same or a new address, with its disk
-    or an empty one. Fails if a write is lost, a dead member stays, or the loss of a primary is not survived at the end.
-";
+/// Replaces every node of a durable group, and then of a 3+3 cluster, under load
+///
+/// The order is random. A node returns at the same or a new address, with its disk or an empty one. The tool fails if a
+/// write is lost, a dead member stays, or the loss of a primary is not survived at the end.
+#[derive(Args)]
+pub(super) struct Replacements {
+    #[arg(long, default_value_t = 10)]
+    rounds: usize,
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+}
 
-pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &[])?;
-    let (rounds, seed) = (flags.value("rounds", 10)?, flags.value("seed", 1)?);
-    flags.finish()?;
+pub(super) fn run(args: Replacements) -> Result<ExitCode, Failure> {
     for mode in [ClusterMode::Group, ClusterMode::Cluster] {
-        replacement::run(mode, rounds, seed, |line| eprintln!("{line}"));
+        replacement::run(mode, args.rounds, args.seed, |line| eprintln!("{line}"));
     }
     Ok(ExitCode::SUCCESS)
 }

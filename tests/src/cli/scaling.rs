@@ -4,119 +4,172 @@
 //! cluster should have.
 
 use std::num::NonZeroUsize;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use almandine_tests::cluster::ClusterMode;
-use almandine_tests::flags::Flags;
+use almandine_cluster::topology::AckMode;
 use almandine_tests::process::Server;
 use almandine_tests::scaling::{faults, formation, large_value, reshape, speed, upgrade};
+use clap::Args;
 
-use super::Failure;
-use super::failovers::{ack_mode, now};
-
-pub(super) const HELP: &str = "\
-reshape [--megabytes 2048] [--ack-mode async|durable] [--clients redis-py,ioredis,go-redis,lettuce] [--node-arg ARG]...
-    Grows a 3+3 cluster to 5+5 and shrinks it to 2+2 with CLUSTER LAYOUT SET, while client libraries write. Fails if a
-    write is lost or duplicated, or a client sees an error. tests/README.md explains how to install the clients.
-migration-faults [--times 200] [--megabytes 16] [--seed N]
-    Kills or partitions the source, the target or the Raft leader during each migration of a durable 3+3 cluster.
-migration-speed [--peer PATH] [--megabytes 1024] [--value-bytes 512] [--replicas 0] [--aof] [--moves 4] [--pauses 100]
-    [--writers 0]
-    Times --moves migrations of all data between two primaries, the longest write during each of --pauses migrations of
-    16 slots, and a full resync. --peer repeats this with the Redis server (8.4 or later) at that absolute path.
-large-value [--megabytes 1024] [--type hash|set|zset|list|stream|array] [--node-arg ARG]...
-    Moves one collection of each type while a client adds to it. Fails if a write takes more than a second.
-formation [--shards 50]
-    Forms a cluster with one replica per shard from a seed, and kills a primary.
-upgrade OLD_BINARY [--group] [--megabytes 64] [--ack-mode durable|async]
-    Upgrades a 3+3 cluster or a group of three under load from any release, rolls it back and upgrades it again. While
-    releases are mixed, primaries switch over and, in durable mode, are killed, and new features must be refused.
-";
+use super::{Failure, Seed, ack_mode, cluster_mode};
 
 fn log(line: &str) {
     eprintln!("{line}");
 }
 
-pub(super) fn run_reshape(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &[])?;
+/// Grows a 3+3 cluster to 5+5 and shrinks it to 2+2, while client libraries write
+///
+/// It fails if a write is lost or duplicated, or a client sees an error. tests/README.md explains how to install the
+/// clients.
+#[derive(Args)]
+pub(super) struct Reshape {
+    #[arg(long, default_value_t = 2048)]
+    megabytes: usize,
+    /// `async` or `durable`
+    #[arg(long, default_value = "async", value_parser = ack_mode)]
+    ack_mode: AckMode,
+    /// An empty value leaves out all libraries
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "redis-py,ioredis,go-redis,lettuce"
+    )]
+    clients: Vec<String>,
+    /// An argument for every node; may be repeated
+    #[arg(long, allow_hyphen_values = true)]
+    node_arg: Vec<String>,
+}
+
+pub(super) fn run_reshape(args: Reshape) -> Result<ExitCode, Failure> {
+    let libraries = args.clients.iter().filter(|name| !name.is_empty());
     let options = reshape::Options {
-        megabytes: flags.value("megabytes", 2048)?,
-        ack_mode: ack_mode(&mut flags, "async")?,
-        libraries: flags.list("clients", "redis-py,ioredis,go-redis,lettuce")?,
-        args: flags.all("node-arg"),
+        megabytes: args.megabytes,
+        ack_mode: args.ack_mode,
+        libraries: libraries
+            .map(|name| name.parse())
+            .collect::<Result<_, _>>()?,
+        args: args.node_arg,
     };
-    flags.finish()?;
     reshape::run(&options, log);
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) fn run_faults(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &[])?;
-    let (times, megabytes) = (flags.value("times", 200)?, flags.value("megabytes", 16)?);
-    let seed = flags.value("seed", now())?;
-    flags.finish()?;
-    faults::run(times, megabytes, seed, log);
+/// Kills or partitions the source, the target or the Raft leader during each migration of a durable 3+3 cluster
+///
+/// Every node must report one owner for each slot, and every job must succeed or give a reason.
+#[derive(Args)]
+pub(super) struct MigrationFaults {
+    #[arg(long, default_value_t = 200)]
+    times: usize,
+    #[arg(long, default_value_t = 16)]
+    megabytes: usize,
+    #[command(flatten)]
+    seed: Seed,
+}
+
+pub(super) fn run_faults(args: MigrationFaults) -> Result<ExitCode, Failure> {
+    faults::run(args.times, args.megabytes, args.seed.get(), log);
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) fn run_upgrade(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &["group"])?;
-    let mode = if flags.switch("group") {
-        ClusterMode::Group
-    } else {
-        ClusterMode::Cluster
-    };
-    let (megabytes, ack_mode) = (
-        flags.value("megabytes", 64)?,
-        ack_mode(&mut flags, "durable")?,
-    );
-    let [path] = &flags.finish()?[..] else {
-        return Err("upgrade needs the path of the old binary".to_owned());
-    };
+/// Upgrades a 3+3 cluster or a group of three under load from any release, rolls it back and upgrades it again
+///
+/// While releases are mixed, primaries switch over and, in durable mode, are killed, and new features must be refused.
+#[derive(Args)]
+pub(super) struct Upgrade {
+    old_binary: PathBuf,
+    /// Uses a replication group instead of a cluster
+    #[arg(long)]
+    group: bool,
+    #[arg(long, default_value_t = 64)]
+    megabytes: usize,
+    /// `async` or `durable`
+    #[arg(long, default_value = "durable", value_parser = ack_mode)]
+    ack_mode: AckMode,
+}
+
+pub(super) fn run_upgrade(args: Upgrade) -> Result<ExitCode, Failure> {
     // The path must be absolute, because each node's working directory is its data directory.
-    let old_binary = std::fs::canonicalize(path).map_err(|error| format!("{path}: {error}"))?;
+    let old_binary = args.old_binary.canonicalize();
+    let old_binary =
+        old_binary.map_err(|error| format!("{}: {error}", args.old_binary.display()))?;
     let options = upgrade::Options {
         old_binary,
-        mode,
-        ack_mode,
-        megabytes,
+        mode: cluster_mode(args.group),
+        ack_mode: args.ack_mode,
+        megabytes: args.megabytes,
     };
     upgrade::run(&options, log);
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) fn run_speed(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &["aof"])?;
+/// Times migrations between two primaries, their write pauses, and a full resync
+///
+/// It also reports the longest write without a migration, which shows the host's noise. Use a release build on an idle
+/// host.
+#[derive(Args)]
+pub(super) struct MigrationSpeed {
+    /// Repeats the run with the Redis server (8.4 or later) at this absolute path
+    #[arg(long)]
+    peer: Option<PathBuf>,
+    #[arg(long, default_value_t = 1024)]
+    megabytes: usize,
+    #[arg(long, default_value = "512")]
+    value_bytes: NonZeroUsize,
+    #[arg(long, default_value_t = 0)]
+    replicas: usize,
+    #[arg(long)]
+    aof: bool,
+    /// The number of migrations of all data
+    #[arg(long, default_value_t = 4)]
+    moves: usize,
+    /// The number of migrations of 16 slots, in each of which the longest write is measured
+    #[arg(long, default_value_t = 100)]
+    pauses: usize,
+    #[arg(long, default_value_t = 0)]
+    writers: usize,
+}
+
+pub(super) fn run_speed(args: MigrationSpeed) -> Result<ExitCode, Failure> {
     let options = speed::Options {
-        megabytes: flags.value("megabytes", 1024)?,
-        value_bytes: flags
-            .optional("value-bytes")?
-            .map_or(512, NonZeroUsize::get),
-        replicas: flags.value("replicas", 0)?,
-        has_aof: flags.switch("aof"),
-        writers: flags.value("writers", 0)?,
-        moves: flags.value("moves", 4)?,
-        pauses: flags.value("pauses", 100)?,
+        megabytes: args.megabytes,
+        value_bytes: args.value_bytes.get(),
+        replicas: args.replicas,
+        has_aof: args.aof,
+        writers: args.writers,
+        moves: args.moves,
+        pauses: args.pauses,
     };
-    let peer = flags.optional("peer")?.map(Server::Reference);
-    flags.finish()?;
+    let peer = args.peer.map(Server::Reference);
     for server in [Server::Almandine].into_iter().chain(peer) {
         speed::run(server, &options, log);
     }
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) fn run_large_value(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &[])?;
-    let (megabytes, args) = (flags.value("megabytes", 1024)?, flags.all("node-arg"));
-    let only: Option<String> = flags.optional("type")?;
-    flags.finish()?;
-    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+/// Moves one collection of each type while a client adds to it
+///
+/// It fails if a write takes more than a second. Use a release build on an idle host.
+#[derive(Args)]
+pub(super) struct LargeValue {
+    #[arg(long, default_value_t = 1024)]
+    megabytes: usize,
+    /// hash, set, zset, list, stream or array
+    #[arg(long = "type")]
+    only: Option<String>,
+    /// An argument for every node; may be repeated
+    #[arg(long, allow_hyphen_values = true)]
+    node_arg: Vec<String>,
+}
+
+pub(super) fn run_large_value(args: LargeValue) -> Result<ExitCode, Failure> {
+    let node_args: Vec<&str> = args.node_arg.iter().map(String::as_str).collect();
     let types = large_value::TYPES
         .into_iter()
-        .filter(|it| only.as_ref().is_none_or(|only| only == it.0));
+        .filter(|it| args.only.as_ref().is_none_or(|only| only == it.0));
     match types
-        .map(|it| large_value::run(it, megabytes, &args).as_secs())
+        .map(|it| large_value::run(it, args.megabytes, &node_args).as_secs())
         .max()
     {
         Some(0) => Ok(ExitCode::SUCCESS),
@@ -125,10 +178,16 @@ pub(super) fn run_large_value(args: &[String]) -> Result<ExitCode, Failure> {
     }
 }
 
-pub(super) fn run_formation(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &[])?;
-    let shards = flags.value("shards", 50)?;
-    flags.finish()?;
-    formation::run(shards);
+/// Forms a cluster with one replica for each shard from a seed, and kills a primary
+///
+/// Use a release build on an idle host.
+#[derive(Args)]
+pub(super) struct Formation {
+    #[arg(long, default_value_t = 50)]
+    shards: usize,
+}
+
+pub(super) fn run_formation(args: Formation) -> Result<ExitCode, Failure> {
+    formation::run(args.shards);
     Ok(ExitCode::SUCCESS)
 }

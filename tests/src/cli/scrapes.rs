@@ -2,25 +2,29 @@
 
 use std::process::ExitCode;
 
-use almandine_tests::flags::Flags;
 use almandine_tests::scrapes::{Plan, measure};
+use clap::Args;
 
 use super::Failure;
 
-pub(super) const HELP: &str = "\
-scrapes [--times 10000] [--rate 250] [--writers 1]
-    Scrapes /metrics --times times, at --rate per second, while clients write. Reports write throughput and latency
-    for alternating periods with and without scrapes.
-";
+/// Reports write throughput and latency for alternating periods with and without scrapes of /metrics
+#[derive(Args)]
+pub(super) struct Scrapes {
+    #[arg(long, default_value_t = 10_000)]
+    times: usize,
+    /// Scrapes per second
+    #[arg(long, default_value_t = 250)]
+    rate: usize,
+    #[arg(long, default_value_t = 1)]
+    writers: usize,
+}
 
-pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &[])?;
+pub(super) fn run(args: Scrapes) -> Result<ExitCode, Failure> {
     let plan = Plan {
-        scrapes: flags.value("times", 10_000)?,
-        rate: flags.value("rate", 250)?,
-        writers: flags.value("writers", 1)?,
+        scrapes: args.times,
+        rate: args.rate,
+        writers: args.writers,
     };
-    flags.finish()?;
     let report = measure(&plan).map_err(|error| error.to_string())?;
     eprintln!("{report}");
     Ok(ExitCode::SUCCESS)

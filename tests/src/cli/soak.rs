@@ -4,29 +4,38 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use almandine_tests::failovers::soak::{Plan, run_plan};
-use almandine_tests::flags::Flags;
+use clap::Args;
 
-use super::Failure;
-use super::failovers::now;
+use super::{Failure, Seed};
 
-pub(super) const HELP: &str = "\
-soak [--minutes 30] [--pause-s 5] [--faults 12] [--seed N] [--writers 4]
-    Runs a mixed workload on three shards of two nodes and a witness, in durable mode. Every --pause-s seconds it
-    kills, freezes, partitions or switches over nodes. After every --faults faults the cluster must recover with all
-    acknowledged writes. At the end, no node may have leaked memory or file descriptors.
-";
+/// Kills, freezes, partitions or switches over nodes every few seconds, under a mixed workload
+///
+/// The durable cluster has three shards of two nodes, and a witness. At the end, no node may have leaked memory or file
+/// descriptors.
+#[derive(Args)]
+pub(super) struct Soak {
+    #[arg(long, default_value_t = 30)]
+    minutes: u64,
+    /// Seconds between faults
+    #[arg(long, default_value_t = 5)]
+    pause_s: u64,
+    /// After this many faults, the cluster must recover with all acknowledged writes
+    #[arg(long, default_value_t = 12)]
+    faults: usize,
+    #[command(flatten)]
+    seed: Seed,
+    #[arg(long, default_value_t = 4)]
+    writers: usize,
+}
 
-pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &[])?;
-    let minutes: u64 = flags.value("minutes", 30)?;
+pub(super) fn run(args: Soak) -> Result<ExitCode, Failure> {
     let plan = Plan {
-        time: Duration::from_secs(60 * minutes),
-        pause: Duration::from_secs(flags.value("pause-s", 5)?),
-        faults: flags.value("faults", 12)?,
-        seed: flags.value("seed", now())?,
-        writers: flags.value("writers", 4)?,
+        time: Duration::from_secs(60 * args.minutes),
+        pause: Duration::from_secs(args.pause_s),
+        faults: args.faults,
+        seed: args.seed.get(),
+        writers: args.writers,
     };
-    flags.finish()?;
     eprintln!("seed {}", plan.seed);
     let report = run_plan(&plan, |line| eprintln!("{line}"));
     eprintln!("{report}");

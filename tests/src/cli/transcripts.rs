@@ -8,29 +8,47 @@ use std::process::ExitCode;
 use almandine_tests::process::{Server, ServerBuilder};
 use almandine_tests::resp::Protocol;
 use almandine_tests::transcript::{Report, Runner, find_transcripts};
+use clap::Args;
 
 use super::Failure;
-use almandine_tests::flags::Flags;
 
-pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &["update", "confirm"])?;
-    let server = match flags.optional::<PathBuf>("server")? {
+/// Runs transcripts, or records their replies
+#[derive(Args)]
+pub(super) struct Transcripts {
+    /// Files or directories
+    #[arg(required = true)]
+    paths: Vec<String>,
+    /// The server to run instead of Almandine
+    #[arg(long)]
+    server: Option<PathBuf>,
+    /// 2 or 3; the default is both
+    #[arg(long)]
+    resp: Option<u8>,
+    /// Records the server's replies in the files
+    #[arg(long)]
+    update: bool,
+    /// Marks the sections that the server matches
+    #[arg(long)]
+    confirm: bool,
+}
+
+pub(super) fn run(args: Transcripts) -> Result<ExitCode, Failure> {
+    let server = match args.server {
         Some(path) => Server::at(path),
         None => Server::Almandine,
     };
-    let protocols = match flags.optional::<u8>("resp")? {
+    let protocols = match args.resp {
         None => Protocol::BOTH.to_vec(),
         Some(2) => vec![Protocol::Resp2],
         Some(3) => vec![Protocol::Resp3],
         Some(other) => return Err(format!("--resp {other}: expected 2 or 3")),
     };
-    let (update, confirm) = (flags.switch("update"), flags.switch("confirm"));
-    let files = files(&flags.finish()?)?;
+    let files = files(&args.paths)?;
     let mut runner = Runner::open(ServerBuilder::new(server)).map_err(|error| error.to_string())?;
-    if update {
+    if args.update {
         rewrite(&files, |file| runner.rewrite_file(file))?;
     }
-    if confirm {
+    if args.confirm {
         rewrite(&files, |file| runner.confirm_file(file))?;
     }
     let mut report = Report::default();

@@ -3,43 +3,57 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use almandine_tests::flags::Flags;
 use almandine_tests::verification::{churn, scale};
+use clap::Args;
 
-use super::Failure;
-use super::failovers::now;
+use super::{Failure, Seed};
 
-pub(super) const HELP: &str = "\
-verify-churn [--minutes 10] [--ack-mode durable] [--seed N]
-    Verifies a cluster continuously during random writes, expiry, eviction, failovers, resyncs and slot migrations.
-    Fails if a mismatch is reported or a verification is incomplete.
-verify-scale [--keys 10000000] [--elements 2000000] [--limit-ms 100] [--seed N]
-    Changes one byte on a replica that has --keys keys and five values of --elements elements. Fails unless verify names
-    exactly that key, or if a write meanwhile takes longer than --limit-ms.
-";
+/// Verifies a cluster continuously during random writes, expiry, eviction, failovers, resyncs and slot migrations
+///
+/// It fails if a mismatch is reported or a verification is incomplete.
+#[derive(Args)]
+pub(super) struct VerifyChurn {
+    #[arg(long, default_value_t = 10)]
+    minutes: u64,
+    #[arg(long, default_value = "durable")]
+    ack_mode: String,
+    #[command(flatten)]
+    seed: Seed,
+}
 
-pub(super) fn run_churn(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &[])?;
+pub(super) fn run_churn(args: VerifyChurn) -> Result<ExitCode, Failure> {
     let plan = churn::Plan {
-        time: Duration::from_secs(60 * flags.value("minutes", 10)?),
-        seed: flags.value("seed", now())?,
-        ack_mode: flags.value("ack-mode", "durable".to_owned())?,
+        time: Duration::from_secs(60 * args.minutes),
+        seed: args.seed.get(),
+        ack_mode: args.ack_mode,
     };
-    flags.finish()?;
     eprintln!("seed {}", plan.seed);
     eprintln!("{}", churn::run(&plan));
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) fn run_scale(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &[])?;
+/// Changes one byte on a large replica, and requires that verify names exactly that key
+#[derive(Args)]
+pub(super) struct VerifyScale {
+    #[arg(long, default_value_t = 10_000_000)]
+    keys: usize,
+    /// The size of each of five large values
+    #[arg(long, default_value_t = 2_000_000)]
+    elements: usize,
+    /// The longest time that a write may take meanwhile
+    #[arg(long, default_value_t = 100)]
+    limit_ms: u64,
+    #[command(flatten)]
+    seed: Seed,
+}
+
+pub(super) fn run_scale(args: VerifyScale) -> Result<ExitCode, Failure> {
     let plan = scale::Plan {
-        keys: flags.value("keys", 10_000_000)?,
-        elements: flags.value("elements", 2_000_000)?,
-        seed: flags.value("seed", now())?,
+        keys: args.keys,
+        elements: args.elements,
+        seed: args.seed.get(),
     };
-    let limit = Duration::from_millis(flags.value("limit-ms", 100)?);
-    flags.finish()?;
+    let limit = Duration::from_millis(args.limit_ms);
     eprintln!("seed {}", plan.seed);
     let report = scale::run(plan);
     eprintln!("{report}");

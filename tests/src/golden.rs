@@ -18,6 +18,23 @@
 //!   node ID PRIMARY       the next node: its ID, and the number of its primary; `-` for none
 //!   read COMMAND = REPLY  what that node holds
 //! ```
+//!
+//! The other files in `data/golden` never change either. A number in a name is the version of the format, or the
+//! cluster version:
+//!
+//! ```text
+//!   migration-4.hex               the migration messages, one per line
+//!   *.msgpack, endpoint-11        the messages, records and log entries that a version has added
+//!   endpoint-revision-2           the endpoint's messages that 0.8.5 has added
+//!   capabilities-0.8.5.msgpack    the reply to a rehearsal
+//!   search-16, console-17         a log entry of search, and a node's report
+//!   backup-1, backup-2, backup-3  backups of two shards; the last has one database
+//!   recording-1                   a recording with a failover
+//!   compressed                    a snapshot of Valkey 9.1, compressed by `lz4` and `zstd`, with the headers of Valkey 9.2
+//!   redis-stack-7.4               search-options.rdb has suggestions, synonyms, dictionaries and the rarer index options;
+//!                                 time-series.rdb has both encodings and a rule of each aggregation, and
+//!                                 time-series.txt has Redis Stack's replies for it
+//! ```
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

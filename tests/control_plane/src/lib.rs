@@ -26,6 +26,22 @@
 //!   inspection.rs   invariants of nodes that serve clients
 //!     durability.rs   acknowledged writes must survive
 //! ```
+//!
+//! Half of the schedules exercise membership and elections. A quarter serve clients in a cluster, with crashes,
+//! partitions, wiped directories, lost AOF tails and slow full resyncs. In the last quarter an operator also restores a
+//! group from a backup, adds, clones and removes nodes, and starts empty ones at the addresses of existing members. One
+//! seed in 17 instead runs a rolling replacement, a zone outage, an impaired primary or a merge of two clusters, with
+//! no operator to repair anything. Among the invariants:
+//!
+//! - No node discards a write that is neither on its primary nor in its quarantine, in either `ack-mode`.
+//! - Durable mode loses no acknowledged write.
+//! - Async mode promotes only a node that has synced with the current primary.
+//! - Only one group of a name ever serves, and it has the keys of the backup.
+//!
+//! One seed in 23 runs migrations and the planner under faults; `--reshaping` runs only those. A quarter of them start
+//! with one node of cluster version 1, which must get no newer log entry until it is upgraded. Every slot must have one
+//! owner and at most one writer, durable writes must survive, and the layout must converge. `--grow N` grows a cluster
+//! in three zones, measures its traffic and stops one zone.
 
 mod data;
 mod durability;

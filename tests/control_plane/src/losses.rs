@@ -1,5 +1,8 @@
 //! Every layout of a few nodes loses every set of nodes, after a random history of role changes. It must serve exactly
 //! if the function behind `almandine status` has said so.
+//!
+//! The layouts have up to seven nodes, with random zones and settings, and each set leaves a copy of every shard. No
+//! other choice of voters may survive more of the losses that placement aims at.
 
 use std::fmt;
 use std::panic::resume_unwind;

@@ -1,4 +1,22 @@
-"""The cases that need one host. Each first deploys the values that it starts from, so it also runs alone."""
+"""The cases that need one host. Each first deploys the values that it starts from, so it also runs alone.
+
+In every case a client appends consecutive numbers through a Service. An acknowledged number must be stored once, at
+the offset that its reply gave. A refused one must be absent, and one with an unknown outcome may be stored at most
+once.
+
+- standalone, group, cluster, each also with -tls; proxy: The installation accepts writes.
+- memory: A cache whose request is its limit evicts. An upgrade to less memory than its data is refused.
+- upgrade: An upgrade from --old-chart and --old-image, and its rollback, replace one pod at a time.
+- rolling-update: So does a change of a parameter, with TLS.
+- reinstall: A new release has the data of the old volumes.
+- password: With TLS and HTTPS, a changed password survives an upgrade, a rollback and a reinstallation.
+- readiness: The Services have an address after two pods restart while the third is unschedulable.
+- bad-parameter: Helm shows the reason and stops no pod. An upgrade repairs a broken release.
+- scale-group, scale-cluster: Scaling out and in restarts no other pod.
+- backup: The CronJob's backup, in the bucket of the --s3-* options, restores into another release.
+- power-cut: Writes resume. The dead host's pod stays until the host is tainted as out of service.
+- drain: The disruption budget holds. A pod with a local volume moves once its claim is deleted.
+"""
 
 import json
 import os

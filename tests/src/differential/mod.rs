@@ -24,6 +24,20 @@
 //! Keyspace events and pub/sub messages are compared as well as replies. A run consists of rounds; each starts with
 //! empty servers and new connections and depends only on its seed. Nothing expires during a run, because all times are
 //! in the past or far in the future.
+//!
+//! Replies are compared in RESP2 and RESP3, and all keys after every 1,000 commands. A round has 20,000 commands, and
+//! uses the run's seed plus its number, so it can be repeated alone. `suites/commands/differential.rs` also runs a
+//! fixed list of rounds; add one when it finds a bug that random seeds would rarely hit again.
+//!
+//! **A new command** needs a line in `rules/<group>.rules`, or a reason in `EXCLUDED` in `generate.rs`. `grammar.rs`
+//! describes the rule language, and `atoms.rs` and `values.rs` the argument kinds. **An acceptable difference** needs
+//! an entry in `tolerated/` with the reason and the versions. Add one only if Redis 8.10 agrees with Almandine or the
+//! reply is unspecified.
+//!
+//! **Scenarios** cover several connections, expiry, a replica and limits. They run one step at a time on Almandine and
+//! the newest installed Redis, and every outcome must match. `scenario/mod.rs` describes the steps. The files in
+//! `data/scenarios` are listed in `suites/commands/differential.rs`, and one more scenario is generated from the seed:
+//! `cargo test --test suites -- --ignored scenario`.
 
 pub mod access;
 mod atoms;

@@ -1,4 +1,6 @@
 //! Routine maintenance of a large replication group under continuous writes: restarts, a failover and a new replica.
+//!
+//! `suites/groups/resyncs.rs` runs it with 20,000 keys and without its limits on time and memory.
 
 pub mod replacement;
 mod writers;

@@ -16,6 +16,16 @@
 //!   dataset.rs    bulk data that can be verified
 //!   router.rs     a pipelining cluster client
 //! ```
+//!
+//! In `reshape`, `migration-faults` and `upgrade`, clients append unique numbers to keys in many slots. An acknowledged
+//! number must be stored exactly once, at the offset that its reply gave, and a refused one must be absent.
+//! `ALMANDINE_BIN` selects the binary under test.
+//!
+//! `reshape` finds redis-py and ioredis through `PYTHONPATH` and `NODE_PATH`, and go-redis and Lettuce through
+//! `CLIENT_PROGRAMS`.
+//!
+//! `.ci/nightly SEED releases` builds two releases from the Git history and runs `upgrade` against them. One is the
+//! last commit before the version in `Cargo.toml` was raised. The other is the oldest, `dbc5fa3`, which has no groups.
 
 mod dataset;
 pub mod faults;

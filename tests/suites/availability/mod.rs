@@ -1,4 +1,6 @@
 //! Groups and clusters of real processes stay available through maintenance and partial failures.
+//!
+//! The suite also follows the runbooks of the manual, and has a short run of the tool `replacements`.
 
 mod addresses;
 mod clients;

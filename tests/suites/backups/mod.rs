@@ -1,4 +1,6 @@
 //! Backups, their storage, and restores.
+//!
+//! The S3 tests need the path of a MinIO server in `MINIO`.
 
 mod cloud_identities;
 mod mock_bucket;

@@ -10,6 +10,9 @@
 //!   requests.rs       extreme numbers, overflowing IDs and runaway scripts, run concurrently
 //!   work_limits.rs    requests just below and above each limit on work
 //! ```
+//!
+//! `HOSTILE_CONNECTS=100000` lengthens the connection storm, and `HOSTILE_SHOW=1` with `--nocapture` prints the
+//! measurements.
 
 mod client_limits;
 mod collisions;

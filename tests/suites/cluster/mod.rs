@@ -27,6 +27,12 @@
 //!   client_addresses.rs    `cluster-announce-client-*`
 //!   takeover.rs            concurrent takeovers after the quorum is lost
 //! ```
+//!
+//! `CLUSTER_SERVER` runs tests against another server. A test that also fails there expects too much.
+//!
+//! ```sh
+//! CLUSTER_SERVER=$(command -v redis-server) cargo test --test suites -- --ignored cluster::redis_cli::
+//! ```
 
 mod addresses;
 mod bad_bus;

@@ -1,4 +1,9 @@
 //! The `--http-port` server: health probes, Prometheus metrics, the console and bad requests.
+//!
+//! The suite sends valid and malformed HTTP requests and parses the Prometheus output strictly. It opens the console in
+//! headless Chromium (`src/process/browser.rs`) during a failover, a migration and the loss of a shard, and with slow
+//! clients and big keys on another node. It checks `deploy/monitoring` with the program in `PROMTOOL`. The `scrapes`
+//! tool measures the effect of 10,000 scrapes on writers.
 
 mod console;
 mod diagnosis;

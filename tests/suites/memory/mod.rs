@@ -1,4 +1,9 @@
 //! Memory stays within its limit: through compaction, with a tier, with indexes, and while replies are built.
+//!
+//! `SOAK_MINUTES`, `SOAK_MAXMEMORY_MIB`, `QUEUE_MIB` and `QUEUE_MAXMEMORY_MIB` set the sizes of the two long tests.
+//! `compression.rs` runs every long operation on data that fits only when it is compressed. `cold_values.rs` does so
+//! with more data than memory, and covers a full, damaged or hung tier. The tools `tier` and `pressure` make longer
+//! runs.
 
 mod cold_values;
 mod compaction;

@@ -6,7 +6,8 @@ use almandine_tests::process::{TestNode, Tool};
 
 /// Returns the directory that `data/search/install-frameworks` has filled.
 fn programs_dir() -> String {
-    std::env::var("SEARCH_PROGRAMS").expect("SEARCH_PROGRAMS is set; see tests/README.md")
+    std::env::var("SEARCH_PROGRAMS")
+        .expect("SEARCH_PROGRAMS is set; see tests/suites/search/mod.rs")
 }
 
 /// Runs both halves of a program against one node. `command` may start with environment variables.

@@ -1,4 +1,12 @@
 //! Search indexes where they meet persistence, replication, the cluster, memory limits and the tools.
+//!
+//! Random queries must match a scan after writes, restarts, failovers and migrations. For `frameworks.rs`, set
+//! `SEARCH_PROGRAMS` to an absolute path, and run `tests/data/search/install-frameworks "$SEARCH_PROGRAMS"`.
+//! `.ci/nightly SEED search` runs the frameworks and clients of `data/search` on a node, a group and a cluster, with a
+//! failover.
+//!
+//! `compare_search/run.py` compares generated schemas, documents, queries and pipelines with a Redis Stack 7.4 that you
+//! start. Add each kind of difference to `storage/search/src/tests/recorded.txt`.
 
 mod features;
 mod frameworks;

@@ -1,4 +1,8 @@
 //! The audit log, token login and HTTPS.
+//!
+//! The suite runs every command, allowed and denied, and compares the audit log with the expected records. Its tokens
+//! come from a test issuer and from a real kube-apiserver, and redis-py and go-redis renew theirs through failovers.
+//! Chromium and the program in `PROMETHEUS` use the HTTPS port.
 
 mod audit;
 mod every_command;

@@ -18,6 +18,11 @@
 //!   streams.rs       the replication stream
 //!   users.rs         ACL files
 //! ```
+//!
+//! In the coverage-guided targets that `tests/fuzz/run` starts, a parser may hold 1 MiB plus ten times the size of its
+//! input. Compressed RDB strings count at their uncompressed length, because valid LZF expands up to 88 times. One kind
+//! of valid input is known to exceed the bound: a sorted set with tens of thousands of members of up to three bytes
+//! takes up to 17 times its size.
 
 mod allocations;
 mod aof;

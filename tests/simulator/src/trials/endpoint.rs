@@ -1,4 +1,10 @@
 //! An application on the endpoint of a witness. While that node runs, durable mode must hide every fault from it.
+//!
+//! Where durable mode promises every acknowledged write, an application also runs on the endpoint of a witness, in the
+//! schedules and in the operations `endpoint-*`. It is the one of `almandine drill --endpoint`. It must get no wrong
+//! reply. It may get an error only while the witness itself is down, a disk is full or fails, or a node exceeds
+//! `maxmemory`. `UNCERTAIN` for a write in doubt is excused only if a primary that has loaded a snapshot reports that
+//! its receipts start after that client's batch. After an excused error a new application takes over.
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};

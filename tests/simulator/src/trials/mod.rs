@@ -22,6 +22,19 @@
 //!   one_server/                  schedules that compare the endpoint with one server
 //!   sites/                       operations and schedules for an active site and its standby
 //! ```
+//!
+//! After each trial the deployment must converge, and the digests of all copies must be equal. Every key that the
+//! setting promises must be on every copy, exactly once and in its database:
+//!
+//! | setting | promised after a kill | promised after a power loss |
+//! |---|---|---|
+//! | no persistence | replicated keys; in durable mode every acknowledged write | nothing |
+//! | snapshots | saved keys; in durable mode every acknowledged write | saved keys |
+//! | AOF, async mode (`everysec`) | fsynced keys | fsynced keys |
+//! | AOF, durable mode or standalone (`always`) | every acknowledged write | every acknowledged write |
+//!
+//! Every shard must then acknowledge one more write, which must reach all replicas. Finally all nodes are killed once
+//! more, or only the primaries if there are no files, and the keys are checked again.
 
 mod addresses;
 mod churn;

@@ -1,5 +1,14 @@
 //! A pair, two nodes without a witness, loses one of them at each step of a switchover. The survivor must accept writes
 //! again, by itself or after the usual command, and must keep them when the other node returns.
+//!
+//! `pair-loss` switches two nodes without a witness over, in both directions, as a group and as a cluster, in both
+//! modes and under both values of `two-node-policy`. At each step, including every Raft message and commit, either node
+//! is killed, falls silent or is partitioned; after a kill the survivor may restart too. It must accept writes within
+//! eight seconds, or after one `CLUSTER FAILOVER FORCE` or `REPLICAOF NO ONE`, which `-v` reports as `forced`. Those
+//! writes must outlast the other node's return.
+//!
+//! `reverse-failover` kills the primary as soon as the other node reports its link as up, and forces that node. The old
+//! primary then returns, and is forced in turn.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};

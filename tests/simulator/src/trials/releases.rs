@@ -2,6 +2,11 @@
 //!
 //! Every node runs this build. One that stands for an older release announces that release's cluster version, uses no
 //! newer feature, and logs an alarm for a frame or log entry that the release could not decode.
+//!
+//! `rolling-group` and `rolling-cluster` upgrade from version 1 and roll back, with a switchover and a kill in each
+//! direction while the releases are mixed. In a third of the replicated deployments of `schedules`, nodes have random
+//! versions, and change them at their next start. The files and the replication stream are always those of this build;
+//! the tool `upgrade` covers those of real releases.
 
 use almandine_cluster::version::{ClusterVersion, Feature};
 use almandine_storage::Rng;

@@ -1,5 +1,10 @@
 //! Random schedules. In each round an operator acts while clients write, a fault strikes, and the deployment must recover.
 //! Meanwhile a clock may jump, a node may exceed `maxmemory`, and a second fault may strike during the recovery.
+//!
+//! Clients write to a random deployment, while an operator saves, rewrites, fails over and migrates. Each round has a
+//! fault: a kill at any step, a power loss with torn writes, a shutdown, a freeze, a partition, or a disk that is full,
+//! slow or fails its fsyncs. In a third of the rounds a second fault strikes during the recovery. A clock jumps by up
+//! to an hour in either direction. No operator repairs anything.
 
 use std::ops::Range;
 use std::thread;

@@ -1,4 +1,12 @@
 //! Names the steps of an operation, and leaves out those that cannot lead to a new state.
+//!
+//! Each long operation runs once in each setting. At each step, which is a disk operation or a message between nodes,
+//! the simulator forks. The copy kills the node that takes the step, or cuts the power of all, and then restarts them.
+//! Quarantine files are replayed, and backups restored. A power loss keeps only what was fsynced, and after a rename it
+//! is tried with and without that rename. Some steps are left out: heartbeats, a kill just before an fsync, and the
+//! steps of a second replica. Of the steps that recur with each write or Raft message, the first is tried, and Raft
+//! commits count only on primaries. A new long operation is one more row of `OPERATIONS`. Clusters with an AOF have two
+//! sharded databases and a whole one, unless they mix releases or are pairs.
 
 use std::mem;
 

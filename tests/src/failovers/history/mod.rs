@@ -13,6 +13,18 @@
 //!   checker.rs     runs the Porcupine linearizability checker (tests/data/porcupine)
 //!   report.rs      counts and findings
 //! ```
+//!
+//! Six clients for each shard, two of them on the endpoints of random nodes, send about 40 requests a second each. They
+//! read pairs of keys and append unique tokens to them, by plain commands, MULTI and scripts. `-UNCERTAIN`, a timeout
+//! and a lost connection are recorded as indeterminate; after any other error the write must never appear. Each round
+//! starts from a healthy deployment with `min-insync 2`, and after 30 rounds the test starts new nodes. The seed
+//! repeats the choice of actions, but not the timing of the processes.
+//!
+//! The tool prints the seed, a line for each round, and counts of actions, operations, lost writes and anomalies. It
+//! exits with 1 if a history is not linearizable, the checker times out, a shard does not recover within a minute, or
+//! replicas end up with different data. A durable run stops at the first anomaly. The evidence stays in the directory
+//! that the report names: `events.txt` (what was done and when), `histories.json` (the checker's input), an HTML
+//! timeline of each history that failed, and every node's directory with its log.
 
 mod actions;
 mod checker;

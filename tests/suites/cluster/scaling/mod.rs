@@ -12,6 +12,9 @@
 //!   tools.rs          redis-cli, valkey-cli, and short runs of `reshape` and `migration-faults`
 //!   traffic.rs        what clients see during a migration
 //! ```
+//!
+//! A proxy holds a migration in its snapshot or its final pause while the test acts. redis-cli 8.8 reshards key by key;
+//! set `ALMANDINE_PEER_REDIS810` to test atomic resharding with the redis-cli in that server's directory.
 
 mod code;
 mod commands;

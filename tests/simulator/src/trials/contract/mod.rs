@@ -2,6 +2,18 @@
 //!
 //! A case such as `crash/witness/snapshots/async` is a story, a layout, a kind of persistence and a mode. Unlike other
 //! trials, a story expects service while some of its faults last. Each ends with a test of the verdict.
+//!
+//! `contract` checks the first three promises, in both modes, with each kind of persistence, and in a pair, two nodes
+//! with a witness, three nodes and a cluster. A client records when each write was acknowledged. Its stories restart
+//! nodes in any order, delay the replication stream and the load of files, crash the primary, and cut the power while a
+//! host stays away. They fail if more is lost than the contract allows, or if the shard does not serve in time while
+//! the faults last. A quarter of the deployments have the default timers, and the others shorter ones.
+//!
+//! `contract --regions` runs those stories on a group and a cluster that span three regions, and adds stories in which
+//! regions are cut off or lost. Each pair of regions has its own round trip of up to 250 ms, and half of the networks
+//! have jitter and lose 1 % of their packets. Cuts are total or partial, steady or flapping, and in one direction or
+//! both. A client on each data node increments and reads a counter. No two nodes may serve it at the same time, and in
+//! durable mode its history must be linearizable.
 
 mod counter;
 mod ledger;

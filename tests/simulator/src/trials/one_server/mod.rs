@@ -9,6 +9,9 @@
 //! ```
 //!
 //! The deployments are durable and suffer one fault at a time, so no error reply is excused.
+//!
+//! `schedules --endpoint` runs them on a durable group, on sharded databases, or on a whole one with three shards.
+//! Every request must end, and the clients' memory must be released.
 
 mod impatient;
 mod mirror;

@@ -2,6 +2,30 @@
 //!
 //! A trial consists of rounds, in each of which the roles change at most once. [`Sites::start_round`] starts the writers, and
 //! [`Sites::check_round`] waits for the sites to converge and checks what the clients have seen.
+//!
+//! The operations `site-*` and `schedules --sites` run two groups, or two clusters of two shards, with an AOF and a
+//! round trip of 80 ms. Writers try the data ports of both sites. A poll of the other site is a step only if its report
+//! has changed.
+//!
+//! | operation | fault at each step |
+//! |---|---|
+//! | `site-follow`, `site-switch`, `site-return` | The node or its whole site is killed, that site loses power, or the sites are partitioned. The outage lasts 0.1, 2.5 or 7 s. |
+//! | `site-follow-alone` | The standby is killed or loses power during its first sync, while its in-sync set is empty. |
+//! | `site-switch-slow-*` | A site fails while the replication stream lags behind the polls, or one shard behind the other. |
+//! | `site-loss*` | The active site loses power during a slot migration or a switch. The standby is promoted without FORCE, and the old site returns. Variants delay or partition the link of the migration's source or target, or keep the returning site from the new one for 2.6 s. |
+//!
+//! Each trial checks that:
+//!
+//! - No shard of the old site accepts a write after the new site's first, unless the promotion was during a partition.
+//! - A switch keeps every acknowledged write. In async mode, this is promised only if no node fails.
+//! - A promoted standby has every key that it has ever served. In durable mode, each acknowledged write that it lacks
+//!   is in a quarantine file of the old site.
+//! - The sites converge to one active site and one standby, with equal slots and digests, and a further switch
+//!   succeeds.
+//!
+//! `schedules --promotions` loses, restarts, partitions and promotes both sites in any order. The site of the latest
+//! promotion must end up active, and every acknowledged write must be in its data or in quarantine, from where
+//! `almandine quarantine apply` must restore it.
 
 mod clients;
 pub(super) mod operations;

@@ -4,11 +4,9 @@ use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
 use almandine_probe::free_port;
-use almandine_tests::process::wait;
-use almandine_tests::process::{self, Server, ServerBuilder, ServerProcess, TestNode};
+use almandine_tests::process::{Server, ServerBuilder, ServerProcess, TestNode, wait};
 use almandine_tests::resp::{Client, ClientError, Value};
 
-const TIMEOUT: Duration = Duration::from_secs(20);
 const MEGABYTE: usize = 1 << 20;
 /// The unit of times in /proc.
 const TICKS_PER_SECOND: u64 = 100;

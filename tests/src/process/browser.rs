@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::server::{Directory, find_in_path};
+use super::server::find_in_path;
 use super::spawn::spawn;
 use super::tool::required;
-use super::wait_until;
+use super::{Directory, wait_until};
 
 /// Time allowed for a reply or a page condition.
 const TIMEOUT: Duration = Duration::from_secs(60);

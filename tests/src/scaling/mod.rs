@@ -42,7 +42,7 @@ pub mod speed;
 pub mod upgrade;
 mod writers;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub use dataset::Dataset;
 pub use holds::Stage;
@@ -57,7 +57,6 @@ use crate::process::retry;
 
 /// Generous, because tests share the host.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// A poll connects to several nodes, so faster polling would take CPU time from them.
 
 /// Sleeps between requests, between polls, or until a fault is due.
 pub(crate) fn pause(time: Duration) {

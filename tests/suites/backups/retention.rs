@@ -3,9 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use almandine_tests::process::wait_for_field;
-use almandine_tests::process::{Directory, Output, TestNode, Tool, wait_until};
-use almandine_tests::resp::{Value, info_field};
+use almandine_tests::process::{Directory, Output, TestNode, Tool, wait_for_field, wait_until};
+use almandine_tests::resp::Value;
 use serde_json::Value as Json;
 
 use crate::fixture::{

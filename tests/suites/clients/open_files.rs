@@ -3,16 +3,12 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
-use std::time::Duration;
 
-use almandine_tests::process::wait_for_info;
 use almandine_tests::process::{
-    Server, ServerBuilder, ServerProcess, StartError, build, wait_until,
+    Server, ServerBuilder, ServerProcess, StartError, build, wait_for_info,
 };
 use almandine_tests::resp::{Client, Value};
 use almandine_tests::sys;
-
-const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts a node through a shell script that first runs the commands in `limits`.
 pub(crate) fn start(name: &str, limits: &str, args: &[&str]) -> Result<ServerProcess, StartError> {

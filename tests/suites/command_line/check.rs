@@ -5,8 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use almandine_tests::process::wait;
-use almandine_tests::process::{Directory, TestNode, Tool};
+use almandine_tests::process::{Directory, TestNode, Tool, wait};
 use almandine_tests::resp::Value;
 
 use crate::command_line::dev::free_ports;

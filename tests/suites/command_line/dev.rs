@@ -8,8 +8,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
-use almandine_tests::process::Directory;
-use almandine_tests::process::wait;
+use almandine_tests::process::{Directory, wait};
 use almandine_tests::resp::{Client, Value};
 
 use crate::command_line::process::{almandine, almandine_in};

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
-use almandine_tests::process::Directory;
-use almandine_tests::process::{Server, ServerBuilder, Tool};
+use almandine_tests::process::{Directory, Server, ServerBuilder, Tool};
 
 use super::process::{Node, almandine_in};
 

@@ -5,9 +5,9 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use almandine_tests::process::{Directory, wait};
+
 use crate::command_line::process::{almandine, almandine_with};
-use almandine_tests::process::Directory;
-use almandine_tests::process::wait;
 
 #[test]
 fn all_scenarios_pass_and_clean_up() {

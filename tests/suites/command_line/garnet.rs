@@ -2,8 +2,9 @@
 
 use std::fs;
 
-use super::process::{self, Node, almandine_in};
 use almandine_tests::process::Directory;
+
+use super::process::{self, Node, almandine_in};
 
 /// Returns the exit code and the output of a check in `dir`.
 fn check(dir: &Directory, flags: &str) -> (i32, String) {

@@ -3,8 +3,9 @@
 use std::os::unix::net::UnixDatagram;
 use std::{fs, iter};
 
-use super::process::Node;
 use almandine_tests::process::wait;
+
+use super::process::Node;
 
 const SYSLOG: &str =
     "syslog-enabled yes\nsyslog-socket syslog.sock\nsyslog-ident cache\nsyslog-facility local3\n";

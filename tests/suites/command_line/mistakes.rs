@@ -1,7 +1,8 @@
 //! The advice after a common mistake on the command line of a node.
 
-use super::process::almandine_in;
 use almandine_tests::process::Directory;
+
+use super::process::almandine_in;
 
 #[test]
 fn a_mistaken_command_line_names_the_right_form() {

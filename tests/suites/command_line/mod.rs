@@ -15,9 +15,9 @@ mod supervisors;
 
 use std::fs;
 
+use almandine_tests::process::{Directory, wait};
+
 use self::process::{Node, almandine};
-use almandine_tests::process::Directory;
-use almandine_tests::process::wait;
 
 #[test]
 fn prints_version_and_help() {

@@ -3,9 +3,7 @@
 use std::process::Command;
 
 use almandine_probe::free_port;
-use almandine_tests::process::Directory;
-use almandine_tests::process::wait;
-use almandine_tests::process::{Server, ServerBuilder};
+use almandine_tests::process::{Directory, Server, ServerBuilder, wait};
 use almandine_tests::resp::Client;
 
 use super::process::almandine;

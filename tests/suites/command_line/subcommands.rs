@@ -1,7 +1,8 @@
 //! Tests of the subcommand tree: help, typos and ambiguous names.
 
-use crate::command_line::process::{almandine, almandine_in};
 use almandine_tests::process::Directory;
+
+use crate::command_line::process::{almandine, almandine_in};
 
 #[test]
 fn help_manual_and_completions_list_every_subcommand() {

@@ -7,8 +7,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram, UnixStream};
 use std::time::Duration;
 
 use almandine_probe::NodeProcess;
-use almandine_tests::process::Directory;
-use almandine_tests::process::wait;
+use almandine_tests::process::{Directory, wait};
 use almandine_tests::sys;
 
 use super::process::{Node, almandine, almandine_with, run};

@@ -2,7 +2,7 @@
 
 use almandine_tests::cluster::{Cluster, ClusterMode, Plan};
 use almandine_tests::maintenance::{self, Options};
-use almandine_tests::process::{LinkFault, wait_for, wait_until};
+use almandine_tests::process::{LinkFault, wait_for};
 use almandine_tests::resp::{Value, info_field};
 
 use crate::groups::fixture::{TIMEOUT, group, wait_until_healthy};

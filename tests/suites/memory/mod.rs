@@ -15,7 +15,7 @@ mod queues;
 mod replies;
 mod tier;
 
-use almandine_tests::process::{ServerProcess, TestNode, wait_for};
+use almandine_tests::process::{ServerProcess, TestNode};
 use almandine_tests::resp::{Value, info_field};
 
 use crate::fixture::TIMEOUT;

@@ -10,13 +10,12 @@ use almandine_probe::free_port;
 use almandine_storage::Rng;
 use almandine_tests::authority::CertificateAuthority;
 use almandine_tests::cluster::{Cluster, ClusterMode, Plan, Port};
-use almandine_tests::process::wait_with;
-use almandine_tests::process::{LinkFault, Output, wait_for};
+use almandine_tests::process::{LinkFault, Output, wait_with};
 use almandine_tests::resp::{Client, Value, info_field};
 use almandine_tests::seed;
 use rcgen::ExtendedKeyUsagePurpose;
 
-use crate::fixture::{TIMEOUT, exit_code, run};
+use crate::fixture::{exit_code, run};
 
 #[derive(Debug, Clone, Copy)]
 enum Slip {

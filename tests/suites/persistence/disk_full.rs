@@ -6,8 +6,9 @@ use std::ops::Range;
 use std::thread;
 use std::time::Duration;
 
-use almandine_tests::process::wait_for_info;
-use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, wait_until};
+use almandine_tests::process::{
+    Directory, Server, ServerBuilder, ServerProcess, wait_for_info, wait_until,
+};
 use almandine_tests::resp::{Client, Value, info_field};
 use almandine_tests::sys;
 

@@ -3,12 +3,11 @@
 use almandine_cluster::health::Relation;
 use almandine_tests::authority::CertificateAuthority;
 use almandine_tests::cluster::{Cluster, ClusterMode, Plan};
-use almandine_tests::process::wait_with;
-use almandine_tests::process::{Output, wait_for};
+use almandine_tests::process::{Output, wait_with};
 use almandine_tests::resp::{Client, Value};
 
 use super::application::Application;
-use crate::fixture::{TIMEOUT, exit_code, run};
+use crate::fixture::{exit_code, run};
 
 /// The parameters of both nodes. A busy host causes no failover.
 pub(super) const PARAMETERS: &str = "--appendonly yes --cluster-node-timeout 15000 --isr-timeout 20000 --ack-timeout 25000 \

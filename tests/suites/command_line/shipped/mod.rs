@@ -4,8 +4,9 @@
 //! file from conda-forge's `redis-server` 7.2.11 (BSD-3-Clause). Apart from paths, Valkey 7.2 matches Redis 7.2, and
 //! Debian's Valkey 9.1.2 matches 9.0.
 
-use super::process::Node;
 use almandine_tests::process::Directory;
+
+use super::process::Node;
 
 const FILES: &[(&str, &str)] = &[
     ("redis-5.0", include_str!("redis-5.0.conf")),

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use almandine_cluster::health::Health;
 use almandine_tests::exposition::Exposition;
-use almandine_tests::process::retry;
-use almandine_tests::process::{Directory, Tool, wait_until};
+use almandine_tests::process::{Directory, Tool, retry};
 use serde_json::{Value, json};
 
 use super::stage::Stage;

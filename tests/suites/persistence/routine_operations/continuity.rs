@@ -2,9 +2,8 @@
 
 use std::fs::{self, File};
 
-use almandine_tests::process::wait_for_field;
 use almandine_tests::process::{
-    Directory, Server, ServerBuilder, ServerProcess, StartError, wait_until,
+    Directory, Server, ServerBuilder, ServerProcess, StartError, wait_for_field, wait_until,
 };
 use almandine_tests::resp::Value;
 

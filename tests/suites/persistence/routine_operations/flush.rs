@@ -2,8 +2,7 @@
 
 use std::fs;
 
-use almandine_tests::process::wait_for_field;
-use almandine_tests::process::{Server, ServerBuilder, ServerProcess, wait_until};
+use almandine_tests::process::{Server, ServerBuilder, ServerProcess, wait_for_field, wait_until};
 use almandine_tests::resp::Value;
 
 use crate::persistence::routine_operations::{TIMEOUT, error, field, keys, ok};

@@ -6,8 +6,9 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
 
 use almandine_probe::free_port;
-use almandine_tests::process::wait_for_field;
-use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, wait_for};
+use almandine_tests::process::{
+    Directory, Server, ServerBuilder, ServerProcess, wait_for, wait_for_field,
+};
 use almandine_tests::resp::Client;
 
 use crate::persistence::routine_operations::{

@@ -9,8 +9,7 @@ mod module_blocks;
 
 use std::time::Duration;
 
-use almandine_tests::process::wait_for_field;
-use almandine_tests::process::{ServerProcess, wait_until};
+use almandine_tests::process::{ServerProcess, wait_for_field, wait_until};
 use almandine_tests::resp::{Client, Value, info_field};
 
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -9,9 +9,9 @@ use std::io::{Read, Write};
 use std::time::Duration;
 
 use almandine_tests::contents::{Contents, differences, fill, read_contents, samples};
-use almandine_tests::process::wait_for_field;
 use almandine_tests::process::{
-    Directory, Server, ServerBuilder, ServerProcess, StartError, TestNode, wait_until,
+    Directory, Server, ServerBuilder, ServerProcess, StartError, TestNode, wait_for_field,
+    wait_until,
 };
 use almandine_tests::resp::{Client, Value, encode_request, info_field};
 

@@ -2,12 +2,10 @@
 
 use std::process::ExitCode;
 
-use clap::Parser;
-
 mod cli;
 
 fn main() -> ExitCode {
-    match cli::Tool::parse().run() {
+    match cli::run() {
         Ok(code) => code,
         Err(reason) => {
             eprintln!("{reason}");

@@ -33,7 +33,7 @@ type Failure = String;
 /// Longer runs of Almandine's tests. `cargo bench -p almandine-tests -- help` lists the benchmarks.
 #[derive(Parser)]
 #[command(args_override_self = true)]
-pub(crate) enum Tool {
+enum Tool {
     Transcripts(transcripts::Transcripts),
     Differential(differential::Differential),
     Corpus(corpus::Corpus),
@@ -64,38 +64,37 @@ pub(crate) enum Tool {
     MetaStoreWriter(crash_images::MetaStoreWriter),
 }
 
-impl Tool {
-    pub(crate) fn run(self) -> Result<ExitCode, Failure> {
-        match self {
-            Tool::Transcripts(args) => transcripts::run(args),
-            Tool::Differential(args) => differential::run(args),
-            Tool::Corpus(args) => corpus::run(args),
-            Tool::Kills(args) => kills::run(args),
-            Tool::InterruptResyncs(args) => interrupt_resyncs::run(args),
-            Tool::Maintenance(args) => maintenance::run(args),
-            Tool::Replacements(args) => replacements::run(args),
-            Tool::Reshape(args) => scaling::run_reshape(args),
-            Tool::MigrationFaults(args) => scaling::run_faults(args),
-            Tool::MigrationSpeed(args) => scaling::run_speed(args),
-            Tool::LargeValue(args) => scaling::run_large_value(args),
-            Tool::Formation(args) => scaling::run_formation(args),
-            Tool::Upgrade(args) => scaling::run_upgrade(args),
-            Tool::VerifyChurn(args) => verification::run_churn(args),
-            Tool::VerifyScale(args) => verification::run_scale(args),
-            Tool::Tier(args) => tier::run(args),
-            Tool::Pods(args) => pods::run(args),
-            Tool::Pressure(args) => pressure::run(args),
-            Tool::ClusterKills(args) => cluster_kills::run(args),
-            Tool::Failovers(args) => failovers::run(args),
-            Tool::Losses(args) => failovers::run_losses(args),
-            Tool::History(args) => history::run(args),
-            Tool::Clients(args) => clients::run(args),
-            Tool::Scrapes(args) => scrapes::run(args),
-            Tool::Soak(args) => soak::run(args),
-            Tool::CrashImages(args) => crash_images::run(args),
-            Tool::MetaStoreKills(args) => crash_images::run_kills(args),
-            Tool::MetaStoreWriter(args) => crash_images::run_writer(args),
-        }
+/// Runs the tool that the command line names.
+pub(crate) fn run() -> Result<ExitCode, Failure> {
+    match Tool::parse() {
+        Tool::Transcripts(args) => transcripts::run(args),
+        Tool::Differential(args) => differential::run(args),
+        Tool::Corpus(args) => corpus::run(args),
+        Tool::Kills(args) => kills::run(args),
+        Tool::InterruptResyncs(args) => interrupt_resyncs::run(args),
+        Tool::Maintenance(args) => maintenance::run(args),
+        Tool::Replacements(args) => replacements::run(args),
+        Tool::Reshape(args) => scaling::run_reshape(args),
+        Tool::MigrationFaults(args) => scaling::run_faults(args),
+        Tool::MigrationSpeed(args) => scaling::run_speed(args),
+        Tool::LargeValue(args) => scaling::run_large_value(args),
+        Tool::Formation(args) => scaling::run_formation(args),
+        Tool::Upgrade(args) => scaling::run_upgrade(args),
+        Tool::VerifyChurn(args) => verification::run_churn(args),
+        Tool::VerifyScale(args) => verification::run_scale(args),
+        Tool::Tier(args) => tier::run(args),
+        Tool::Pods(args) => pods::run(args),
+        Tool::Pressure(args) => pressure::run(args),
+        Tool::ClusterKills(args) => cluster_kills::run(args),
+        Tool::Failovers(args) => failovers::run(args),
+        Tool::Losses(args) => failovers::run_losses(args),
+        Tool::History(args) => history::run(args),
+        Tool::Clients(args) => clients::run(args),
+        Tool::Scrapes(args) => scrapes::run(args),
+        Tool::Soak(args) => soak::run(args),
+        Tool::CrashImages(args) => crash_images::run(args),
+        Tool::MetaStoreKills(args) => crash_images::run_kills(args),
+        Tool::MetaStoreWriter(args) => crash_images::run_writer(args),
     }
 }
 

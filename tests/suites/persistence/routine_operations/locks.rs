@@ -1,8 +1,6 @@
 //! Two nodes in one directory never write the same files.
 
-use almandine_tests::process::{
-    Directory, Server, ServerBuilder, ServerProcess, StartError, wait_for_field,
-};
+use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, StartError};
 
 use crate::persistence::routine_operations::{error, keys, ok, wait_for_backup_state};
 

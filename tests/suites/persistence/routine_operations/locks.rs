@@ -1,6 +1,8 @@
 //! Two nodes in one directory never write the same files.
 
-use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, StartError};
+use almandine_tests::process::{
+    Directory, Server, ServerBuilder, ServerProcess, StartError, wait_for_field,
+};
 
 use crate::persistence::routine_operations::{error, keys, ok, wait_for_backup_state};
 
@@ -74,11 +76,7 @@ fn a_running_node_cannot_start_writing_the_files_of_another() {
     error(&mut client, "SAVE");
     error(&mut client, "DEBUG RELOAD");
     ok(&mut client, "BGREWRITEAOF");
-    crate::persistence::routine_operations::wait_for_field(
-        &mut client,
-        "aof_last_bgrewrite_status",
-        "err",
-    );
+    wait_for_field(&mut client, "aof_last_bgrewrite_status", "err");
     for appendonly in ["yes", "no"] {
         owner.restart(&["--appendonly", appendonly]);
         assert_eq!(keys(&owner), 1);

@@ -46,7 +46,7 @@ cargo bench -p almandine-tests -- [throughput|long-tail|mixed|unpipelined|memory
     slow: KEYS, FLUSHALL, a large value [--keys 5000000] [--value-bytes 100000000]
     files: BGSAVE under load, and startup from RDB and AOF; takes the same flags as latency
     full-resync: full resync of a replica [--keys 1000000] [--value-bytes 1000]
-    report: writes and latency with two replicas, CPU time, recovery and clusters. It takes about 30 minutes and 16 GB.
+    report: writes and latency with two replicas, CPU time, recovery and clusters. It takes up to an hour and 16 GB.
         [--rounds 7] [--seconds 1] [--scale 1] [--sections Writes,Latency,CPU,Recovery,Clusters]
         --write yes replaces the results in docs/performance.md, and the chart of the README.
     endpoint: GET and SET through the endpoint, HAProxy and twemproxy, and directly [--rounds 3] [--seconds 1]

@@ -214,13 +214,13 @@ fn a_marker_precedes_the_deletion_of_migrated_keys_even_during_a_pause() {
     source.order(0, "SET {b}last 1");
     source.order(0, "CLIENT PAUSE 600000 WRITE");
     source.order(1, "CLUSTER MIGRATION IMPORT 3300 3300");
-    source.await_that("the migration", || {
+    source.wait("the migration", |_| {
         source.call(1, "EXISTS {b}moved") == Value::Integer(1)
     });
     // This would make the old copies visible, so the node deletes them at once.
     let import = format!("CLUSTER SETSLOT 3300 IMPORTING {}", source.id(1));
-    source.await_that("the import", || source.call(0, &import) == Value::ok());
-    source.await_that("the deletion", || aof().contains("uNLINK"));
+    source.wait("the import", |_| source.call(0, &import) == Value::ok());
+    source.wait("the deletion", |_| aof().contains("uNLINK"));
     let aof = aof();
     let (_, after_last_write) = aof.split_once("{b}last").expect("the last write");
     let (before_deletion, _) = after_last_write.split_once("uNLINK").expect("the deletion");

@@ -125,13 +125,13 @@ metrics! {
         kind: Gauge,
         help: "Whether this replica is known to [differ from its \
             primary](../explanations/replication.md#verification), or has \
-            [healed](../explanations/replication.md#healing) and is not dismissed.",
+            [healed](persistence.md#healing) and is not dismissed.",
     }
 
     LAST_BACKUP_TIMESTAMP_SECONDS {
         name: "almandine_last_backup_timestamp_seconds",
         kind: Gauge,
-        help: "When a [backup](../guides/schedule-backups.md) was last completed; 0 if not since startup.",
+        help: "When a [backup](../guides/backup.md#schedule-backups) was last completed; 0 if not since startup.",
     }
 
     LAST_RECORDING_TIMESTAMP_SECONDS {

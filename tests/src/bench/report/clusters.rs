@@ -74,7 +74,7 @@ fn idle(specs: &[ServerSpec], plan: &Plan) -> Result<[Vec<Vec<f64>>; 2], Failure
         .collect::<Result<Vec<_>, _>>()?;
     let time = 5 * plan.time;
     pause(time);
-    interleave(&mut clusters, plan.long_rounds(), |cluster| {
+    interleave(&mut clusters, plan.rounds, |cluster| {
         let nodes = || (0..cluster.count()).map(|node| cluster.node(node));
         let cpu = || {
             nodes()
@@ -128,7 +128,7 @@ fn migrations(
         Ok((cluster, 0))
     };
     let mut clusters = specs.iter().map(prepare).collect::<Result<Vec<_>, _>>()?;
-    let [seconds] = interleave(&mut clusters, plan.long_rounds(), |(cluster, source)| {
+    let [seconds] = interleave(&mut clusters, plan.rounds, |(cluster, source)| {
         let started = Instant::now();
         migrate(cluster, 1 - *source, &slots, &key)?;
         let seconds = started.elapsed().as_secs_f64();
@@ -185,7 +185,7 @@ fn outages(
         }
         await_replicas(&cluster, shards).map(|()| seconds)
     };
-    (0..plan.long_rounds()).map(measure).collect()
+    (0..plan.rounds).map(measure).collect()
 }
 
 pub(super) fn run(specs: &[ServerSpec], plan: &Plan) -> Result<Vec<Row>, Failure> {

@@ -121,7 +121,7 @@ fn write_gaps(groups: &mut [Deployment], rounds: usize) -> Result<Vec<Vec<f64>>,
 }
 
 pub(super) fn recovery(specs: &[ServerSpec], plan: &Plan) -> Result<Vec<Row>, Failure> {
-    let (keys, rounds) = (plan.scaled(LARGE_KEYS), plan.long_rounds());
+    let (keys, rounds) = (plan.scaled(LARGE_KEYS), plan.rounds);
     let mut groups = start(specs, Setting::Async)?;
     let empty = write_gaps(&mut groups, rounds)?;
     for group in &groups {

@@ -34,10 +34,6 @@ impl Plan {
     fn scaled(&self, count: usize) -> usize {
         (count as f64 * self.scale).ceil() as usize
     }
-
-    fn long_rounds(&self) -> usize {
-        self.rounds.min(3)
-    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,6 +94,7 @@ impl Row {
     fn cells(&self) -> Vec<String> {
         let cell = |samples: &Vec<f64>| match samples[..] {
             [] => "-".to_owned(),
+            [only] => number(only),
             _ => {
                 let [least, most] =
                     [f64::min, f64::max].map(|pick| samples.iter().copied().fold(f64::NAN, pick));
@@ -188,10 +185,9 @@ pub fn run(specs: &[ServerSpec], plan: &Plan, progress: impl Fn(&str)) -> Result
     let names = specs.iter().map(version).collect::<Result<Vec<_>, _>>()?;
     let mut report = Report {
         tables: format!(
-            "Measured on {}. Each cell has the median, the least and the greatest of {} rounds, or of {} in the last two tables.\n",
+            "Measured on {}. Each cell has the median, the least and the greatest of {} rounds.\n",
             host()?,
-            plan.rounds,
-            plan.long_rounds()
+            plan.rounds
         ),
         chart: String::new(),
     };

@@ -26,10 +26,10 @@ pub(super) enum Deployment {
     /// Almandine or a reference server.
     Standalone {
         builder: Box<ServerBuilder>,
-        server: ServerProcess,
+        server: Box<ServerProcess>,
     },
     /// An Almandine group and the index of its primary.
-    Group { nodes: Cluster, primary: usize },
+    Group { nodes: Box<Cluster>, primary: usize },
 }
 
 impl Mode {
@@ -47,7 +47,7 @@ impl Mode {
 
 impl Deployment {
     pub(super) fn standalone(builder: ServerBuilder) -> Result<Deployment, StartError> {
-        let server = builder.clone().run()?;
+        let server = Box::new(builder.clone().run()?);
         let builder = Box::new(builder);
         Ok(Deployment::Standalone { builder, server })
     }
@@ -64,7 +64,7 @@ impl Deployment {
         match self {
             Deployment::Standalone { builder, server } => {
                 if server.exit_status().is_some() {
-                    *server = builder.clone().run()?;
+                    **server = builder.clone().run()?;
                 }
             }
             Deployment::Group { nodes, primary } => {
@@ -101,6 +101,9 @@ impl Deployment {
         let Some(primary) = primary else {
             panic!("timed out waiting for the group to form\n{}", nodes.logs());
         };
-        Deployment::Group { nodes, primary }
+        Deployment::Group {
+            nodes: Box::new(nodes),
+            primary,
+        }
     }
 }

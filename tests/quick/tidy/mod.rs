@@ -92,10 +92,6 @@ const ALLOWED_SLEEPS: &[(&str, &str)] = &[
         "a client pauses, so that a thread that does not poll sleeps",
     ),
     (
-        "tests/suites/command_line/process.rs",
-        "polls for conditions on behalf of other tests, like `almandine_probe`",
-    ),
-    (
         "tests/src/bench/latency.rs",
         "the benchmark starts at a scheduled time",
     ),

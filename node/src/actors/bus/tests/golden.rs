@@ -1,7 +1,8 @@
 //! Handshake messages (greetings), keys and frames match the connections that releases have recorded in
 //! `tests/data/golden/releases`.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::Read;
 use std::path::Path;
 
 use bytes::BytesMut;
@@ -13,13 +14,23 @@ use crate::actors::bus::greeting::{GREETING_LEN, Purpose, Side, derive_keys, par
 /// The `cluster-secret` of the recorded nodes.
 const SECRET: &[u8] = b"golden";
 
+/// Returns a file from the archive of a release.
+fn unpack(archive: &Path, name: &str) -> Vec<u8> {
+    let mut archive = tar::Archive::new(zstd::Decoder::new(File::open(archive).unwrap()).unwrap());
+    let mut entries = archive.entries().unwrap().map(Result::unwrap);
+    let entry = entries.find(|entry| entry.path().unwrap() == Path::new(name));
+    let mut bytes = Vec::new();
+    entry.unwrap().read_to_end(&mut bytes).unwrap();
+    bytes
+}
+
 #[test]
 fn connections_of_every_release_authenticate_and_encode_unchanged() {
     let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/data/golden/releases");
     for release in fs::read_dir(releases).unwrap() {
-        let bus = release.unwrap().path().join("bus");
+        let archive = release.unwrap().path();
         let [dialler, listener] =
-            ["dialler.stream", "listener.stream"].map(|name| fs::read(bus.join(name)).unwrap());
+            ["bus/dialler.stream", "bus/listener.stream"].map(|name| unpack(&archive, name));
         for (side, sent, received) in [
             (Side::Dialler, &dialler, &listener),
             (Side::Listener, &listener, &dialler),
@@ -33,7 +44,10 @@ fn connections_of_every_release_authenticate_and_encode_unchanged() {
             while let Some(frame) = decoder.decode_eof(&mut unread).unwrap() {
                 encoder.encode(frame, &mut encoded).unwrap();
             }
-            assert!(!frames.is_empty() && encoded == frames, "{bus:?}, {side:?}");
+            assert!(
+                !frames.is_empty() && encoded == frames,
+                "{archive:?}, {side:?}"
+            );
         }
     }
 }

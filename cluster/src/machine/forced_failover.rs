@@ -3,7 +3,8 @@
 //!
 //! With a quorum, the promotion is a normal Raft proposal. Without one, the node may start a new
 //! [generation](crate::record::Generation): it restarts Raft from its own log, as the only voter. FORCE does so only if
-//! the local log cannot lack a committed entry; TAKEOVER does so regardless.
+//! the local log cannot lack a committed entry; TAKEOVER does so regardless. "One return" in
+//! `docs/architecture.md` follows a reverse failover through this module and `generation.rs`.
 //!
 //! The primary of a pair accepts FORCE too while the other node is unreachable. It cannot otherwise settle a switchover
 //! that was interrupted, or take that node out of the in-sync set.

@@ -1,11 +1,13 @@
-//! Syslog and logfmt output.
+//! The destinations and formats of the log.
 
-use std::os::unix::net::UnixDatagram;
+use std::io::Write;
+use std::os::unix::net::{UnixDatagram, UnixStream};
+use std::process::Stdio;
 use std::{fs, iter};
 
-use almandine_tests::process::wait;
+use almandine_tests::process::{Directory, wait};
 
-use super::process::Node;
+use super::process::{Node, spawn};
 
 const SYSLOG: &str =
     "syslog-enabled yes\nsyslog-socket syslog.sock\nsyslog-ident cache\nsyslog-facility local3\n";
@@ -78,4 +80,21 @@ fn logfmt_quotes_values() {
         log.contains(r#" level=WARN message="Ignoring ALMANDINE_A\"\u000aB, "#),
         "{log}"
     );
+}
+
+#[test]
+fn the_log_goes_to_stdout_by_default() {
+    let dir = Directory::new();
+    let [path, socket] = ["", "node.sock"].map(|name| dir.path(name).display().to_string());
+    let args = ["--port", "0", "--dir", &path, "--unixsocket", &socket];
+    let child = spawn(&[], &args, "", Stdio::piped());
+    wait("the socket", || UnixStream::connect(&socket).is_ok());
+    let mut stream = UnixStream::connect(&socket).unwrap();
+    stream.write_all(b"SHUTDOWN NOSAVE\r\n").unwrap();
+    let output = child.wait_with_output().unwrap();
+    assert!(
+        String::from_utf8_lossy(&output.stdout).contains(" INFO "),
+        "{output:?}"
+    );
+    assert!(output.stderr.is_empty(), "{output:?}");
 }

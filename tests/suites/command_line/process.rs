@@ -62,7 +62,7 @@ fn command() -> Command {
     NodeProcess::command(almandine_tests::process::build::almandine(), &[])
 }
 
-fn spawn(environment: &[(&str, &str)], args: &[&str], input: &str, out: Stdio) -> Child {
+pub(crate) fn spawn(environment: &[(&str, &str)], args: &[&str], input: &str, out: Stdio) -> Child {
     let mut child = command()
         .args(args)
         .envs(environment.iter().copied())

@@ -40,8 +40,8 @@ const ALWAYS_KEYS_MAX: u64 = 1000;
 #[derive(Debug, Default)]
 pub(super) struct Compression {
     training: Option<RunningTraining>,
-    /// Keeps the memory of a training from evicting keys or refusing writes.
-    training_charge: Option<MemoryCharge>,
+    /// Keeps the samples for a training from evicting keys or refusing writes.
+    sample_charge: Option<MemoryCharge>,
     sweep: Option<Sweep>,
     /// The uptime at the end of the last sweep for idle values, and its time unless it has paid off.
     swept: (Duration, Duration),
@@ -170,12 +170,12 @@ fn exchange_trainings(core: &mut Core, urgency: Urgency) {
         let running = RunningTraining::start(training, urgency, uptime(core), &core.node.effects);
         core.compression.training = Some(running);
     }
-    charge_training(core);
+    charge_samples(core);
 }
 
-fn charge_training(core: &mut Core) {
-    let bytes = core.keyspace.dbs.training_memory();
-    let charge = &mut core.compression.training_charge;
+fn charge_samples(core: &mut Core) {
+    let bytes = core.keyspace.dbs.sample_memory();
+    let charge = &mut core.compression.sample_charge;
     charge
         .get_or_insert_with(|| MemoryCharge::new(Account::Training, 0))
         .set(bytes);
@@ -251,7 +251,7 @@ pub(super) fn make_room(core: &mut Core, db: Option<usize>) -> Swept {
     record_growth(core, GROWTH_DIVISOR);
     exchange_trainings(core, Urgency::Now);
     let swept = core.keyspace.dbs.compress_for_room(db);
-    charge_training(core);
+    charge_samples(core);
     swept
 }
 

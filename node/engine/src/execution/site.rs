@@ -99,8 +99,7 @@ impl SiteStream {
     }
 }
 
-/// A marker may be repeated at any time.
-pub(super) fn append_marker(core: &mut Core, marker: &Marker) {
+fn append_marker(core: &mut Core, marker: &Marker) {
     let changes = &mut core.keyspace.changes;
     let is_first = changes
         .writes

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use almandine_storage::keyspace::compression::{Trained, Training};
 
-use crate::node::effects::{DictionaryRequest, Effect, EffectSink, Urgency};
+use crate::node::effects::{DictionaryRequest, Effect, EffectSink, SharedTraining, Urgency};
 
 /// A training takes about a second of CPU time. After this long, the host is too busy to leave that.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -20,7 +20,7 @@ pub(super) struct RunningTraining {
     /// The uptime at the start.
     started: Duration,
     /// What the urgent thread needs, until it is started.
-    reserve: Option<(Arc<Training>, Sender<Trained>)>,
+    reserve: Option<(Arc<SharedTraining>, Sender<Trained>)>,
 }
 
 impl RunningTraining {
@@ -30,7 +30,7 @@ impl RunningTraining {
         now: Duration,
         effects: &EffectSink,
     ) -> Self {
-        let training = Arc::new(training);
+        let training = SharedTraining::new(training);
         let (sender, result) = mpsc::channel();
         let reserve = (urgency == Urgency::WhenIdle).then(|| (training.clone(), sender.clone()));
         request(training, sender, urgency, effects);
@@ -61,7 +61,7 @@ impl RunningTraining {
 }
 
 fn request(
-    training: Arc<Training>,
+    training: Arc<SharedTraining>,
     result: Sender<Trained>,
     urgency: Urgency,
     effects: &EffectSink,

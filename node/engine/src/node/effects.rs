@@ -14,6 +14,7 @@ use std::sync::{Arc, OnceLock, Weak, mpsc};
 use almandine_catalog::params::{Params, ShutdownOptions};
 use almandine_cluster::frame::Publish;
 pub use almandine_cluster::switchover_offer::SwitchoverRequest;
+use almandine_resources::buffers::{Account, MemoryCharge};
 use almandine_storage::keyspace::compression::{Trained, Training};
 use almandine_token::Check;
 
@@ -134,9 +135,31 @@ pub struct Rebind {
 /// The training of a dictionary. The command thread polls for the result.
 #[derive(Debug)]
 pub struct DictionaryRequest {
-    pub(crate) training: Arc<Training>,
+    pub(crate) training: Arc<SharedTraining>,
     pub urgency: Urgency,
     pub(crate) result: mpsc::Sender<Trained>,
+}
+
+/// A training whose memory does not count toward `maxmemory` for as long as any thread has it.
+#[derive(Debug)]
+pub(crate) struct SharedTraining {
+    training: Training,
+    _charge: MemoryCharge,
+}
+
+impl SharedTraining {
+    pub(crate) fn new(training: Training) -> Arc<SharedTraining> {
+        let charge = MemoryCharge::new(Account::Training, training.memory());
+        Arc::new(SharedTraining {
+            training,
+            _charge: charge,
+        })
+    }
+
+    fn run(&self) -> Trained {
+        let _charge = MemoryCharge::new(Account::Training, Training::RUN_BYTES);
+        self.training.run()
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

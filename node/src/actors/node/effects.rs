@@ -53,8 +53,10 @@ pub(super) struct Addresses {
 }
 
 fn train(request: DictionaryRequest) {
-    if request.urgency == Urgency::WhenIdle {
-        almandine_platform::process::run_when_idle();
+    if request.urgency == Urgency::WhenIdle
+        && let Err(error) = almandine_platform::process::run_when_idle()
+    {
+        warn!(%error, "Cannot lower the priority of the thread that trains a compression dictionary");
     }
     request.run();
 }

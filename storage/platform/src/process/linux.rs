@@ -115,7 +115,8 @@ impl ThreadTimes {
 /// up its time slice.
 pub fn disable_wakeup_preemption() {
     if may_set_priorities() {
-        set_policy(libc::SCHED_BATCH);
+        // It only saves CPU time.
+        let _ = set_policy(libc::SCHED_BATCH);
     }
 }
 
@@ -147,10 +148,14 @@ pub fn run_in_background() -> io::Result<()> {
 
 /// Gives the calling thread only the CPU time that others leave, for good. On a busy host that is nearly none. Does nothing
 /// where systemd forbids this.
-pub fn run_when_idle() {
+///
+/// # Errors
+/// Fails if `sched_setscheduler` does.
+pub fn run_when_idle() -> io::Result<()> {
     if may_set_priorities() {
-        set_policy(libc::SCHED_IDLE);
+        set_policy(libc::SCHED_IDLE)?;
     }
+    Ok(())
 }
 
 /// Returns whether scheduling system calls are safe to make. The seccomp filter of the packaged systemd units kills a
@@ -161,12 +166,13 @@ fn may_set_priorities() -> bool {
     !(is_service && status().lines().any(|line| line == "Seccomp:\t2"))
 }
 
-fn set_policy(policy: libc::c_int) {
+fn set_policy(policy: libc::c_int) -> io::Result<()> {
     // SAFETY: a zeroed `sched_param` is valid for SCHED_BATCH and SCHED_IDLE, and the call affects only this thread.
-    unsafe {
+    let result = unsafe {
         let param: libc::sched_param = std::mem::zeroed();
-        libc::sched_setscheduler(0, policy, &raw const param);
-    }
+        libc::sched_setscheduler(0, policy, &raw const param)
+    };
+    check(result == 0)
 }
 
 /// Returns the total idle time since boot of the CPUs that this process may use, if available. The resolution is 10 ms.

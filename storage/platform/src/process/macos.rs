@@ -91,7 +91,9 @@ pub fn total_memory() -> Option<u64> {
 pub fn disable_wakeup_preemption() {}
 
 /// Only Linux has a policy for this that cannot stop the thread altogether.
-pub fn run_when_idle() {}
+pub fn run_when_idle() -> io::Result<()> {
+    run_in_background()
+}
 
 /// There are no transparent huge pages.
 pub fn allow_huge_pages(_: bool) -> io::Result<()> {

@@ -197,8 +197,8 @@ impl Databases {
         is_new
     }
 
-    /// Returns the bytes that the samples and a running training take for the moment.
-    pub fn training_memory(&self) -> usize {
+    /// Returns the bytes of the samples that no training has taken yet.
+    pub fn sample_memory(&self) -> usize {
         self.compression.compressor.trainer.memory()
     }
 

@@ -13,8 +13,6 @@ pub(super) const SAMPLE_BYTES_MIN: usize = 1 << 20;
 /// Only the start of a longer value is sampled, so that many values take part.
 const SAMPLE_LENGTH_MAX: usize = 8 << 10;
 const DICTIONARY_BYTES: usize = 64 << 10;
-/// About the memory of an encoder. A training has one at a time.
-const ENCODER_BYTES: usize = 1 << 20;
 /// One in this many samples is kept out of the training, to judge the dictionary.
 const HELD_OUT: usize = 8;
 /// A new dictionary must reduce the size to this percentage of that with the present one, or with none.
@@ -90,6 +88,14 @@ pub struct Trained {
 }
 
 impl Training {
+    /// About the memory that [`Training::run`] allocates, which is that of one encoder.
+    pub const RUN_BYTES: usize = 1 << 20;
+
+    /// Returns the memory of the samples.
+    pub fn memory(&self) -> usize {
+        self.samples.memory()
+    }
+
     pub fn run(&self) -> Trained {
         Trained {
             better: self.find_better(),
@@ -126,9 +132,7 @@ enum Phase {
     Idle,
     Sampling(Samples),
     Sampled(Samples),
-    Running {
-        memory: usize,
-    },
+    Running,
 }
 
 /// The pause after an attempt that has brought no dictionary.
@@ -178,9 +182,8 @@ impl Trainer {
 
     pub(super) fn memory(&self) -> usize {
         match &self.phase {
-            Phase::Idle => 0,
+            Phase::Idle | Phase::Running => 0,
             Phase::Sampling(samples) | Phase::Sampled(samples) => samples.memory(),
-            Phase::Running { memory } => *memory,
         }
     }
 
@@ -190,7 +193,7 @@ impl Trainer {
 
     /// Whether the samples are complete, and the result is not there yet.
     pub(super) fn is_pending(&self) -> bool {
-        matches!(self.phase, Phase::Sampled(_) | Phase::Running { .. })
+        matches!(self.phase, Phase::Sampled(_) | Phase::Running)
     }
 
     pub(super) fn is_under_way(&self) -> bool {
@@ -281,9 +284,7 @@ impl Trainer {
             return None;
         };
         let samples = std::mem::take(samples);
-        self.phase = Phase::Running {
-            memory: samples.memory() + ENCODER_BYTES,
-        };
+        self.phase = Phase::Running;
         Some(Training {
             samples,
             present: present.map(|it| it.dictionary.clone()),
@@ -294,7 +295,7 @@ impl Trainer {
 
     /// Notes that the running training will have no result.
     pub(super) fn abandon(&mut self, now_ms: i64) {
-        if matches!(self.phase, Phase::Running { .. }) {
+        if matches!(self.phase, Phase::Running) {
             self.start_rest(now_ms, self.failures() + 1);
         }
     }

@@ -11,8 +11,8 @@ use almandine_storage::Removed;
 
 use super::SlotTransfers;
 use crate::cluster::ClusterView;
+use crate::execution::Core;
 use crate::execution::own_writes::Writer;
-use crate::execution::{Core, site};
 use crate::node::replication_id;
 use crate::process::scheduler::{Priority, Work};
 
@@ -73,7 +73,9 @@ impl SlotTransfers {
             && let Some(marker) = Marker::of(&view.topology, view.myself)
         {
             // P3 in `docs/site-safety.md`. A pause may have held back the marker, and it does not hold these deletions.
-            site::append_marker(core, &marker);
+            // They can join the transaction of a suspended script, so no request for acknowledgements goes with it.
+            let changes = &mut core.keyspace.changes;
+            changes.journal_unawaited(&[b"PING", &marker.encode()]);
         }
         while !exposed.is_done() && Writer::UrgentTrim.may_write(core) {
             trim_slice(core, &mut exposed);

@@ -4,10 +4,10 @@
 //! `VERSION-COMMIT.tar.zst` if several builds share that version. `tar -xf` unpacks it:
 //!
 //! ```text
-//!   SCENARIO-killed/   a capture: the directories 0, 1, ... of the nodes after `kill -9`, and expected.txt
-//!   SCENARIO-stopped/  the same after SHUTDOWN
-//!   bus/*.msgpack      one body of each kind of bus message that the scenarios cause
-//!   bus/*.stream       the greeting and first frames of both directions of one connection
+//!   /SCENARIO-killed/   a capture: the directories 0, 1, ... of the nodes after `kill -9`, and expected.txt
+//!   /SCENARIO-stopped/  the same after SHUTDOWN
+//!   /bus/*.msgpack      one body of each kind of bus message that the scenarios cause
+//!   /bus/*.stream       the greeting and first frames of both directions of one connection
 //! ```
 //!
 //! Lock files and the ballast are left out, and a file named `NAME.padded-to-LENGTH` is stored without its trailing zeros.

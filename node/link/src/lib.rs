@@ -1,7 +1,7 @@
 //! The decisions of a replica's link: when a dataset is discarded, and what a standby may claim.
 //!
 //! ```text
-//!   attempt.rs ──▶ replacement.rs ──▶ mirror.rs, migrations.rs
+//!   attempt.rs ──▶ replacement.rs ──▶ mirror/, migrations.rs
 //!   up to PSYNC    a full resync      the stream of a standby's shard
 //! ```
 //!

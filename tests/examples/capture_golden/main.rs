@@ -4,7 +4,7 @@
 //! ```text
 //!   cargo run -p almandine-tests --example capture_golden -- BINARY VERSION [SCENARIO...]
 //! ```
-//! It writes `tests/data/golden/releases/VERSION.tar.zst`. Without scenarios all of them are captured, so name
+//! It writes `VERSION.tar.zst` in `tests/data/golden/releases`. Without scenarios all of them are captured, so name
 //! those that the release supports. The nodes use the ports 7401-7403, 17401-17403 and 18401-18403. These
 //! end up in the stored topology, and no test uses them.
 //!

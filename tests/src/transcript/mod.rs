@@ -11,7 +11,7 @@
 //!
 //! # The format
 //!
-//! A transcript, `transcripts/GROUP/COMMAND.conv`, lists requests and their expected replies. It runs in RESP2 and
+//! A transcript, `COMMAND.conv` in a folder of `tests/transcripts`, lists requests and their expected replies. It runs in RESP2 and
 //! RESP3, against Almandine and each peer. A container command such as CONFIG has one file, or one per subcommand.
 //!
 //! ```text

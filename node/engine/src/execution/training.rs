@@ -12,7 +12,7 @@ use almandine_storage::keyspace::compression::{Trained, Training};
 use crate::node::effects::{DictionaryRequest, Effect, EffectSink, SharedTraining, Urgency};
 
 /// A training takes about a second of CPU time. After this long, the host is too busy to leave that.
-const PATIENCE: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct RunningTraining {
@@ -49,7 +49,7 @@ impl RunningTraining {
         effects: &EffectSink,
     ) -> Result<Trained, TryRecvError> {
         let result = self.result.try_recv();
-        let is_urgent = urgency == Urgency::Now || now > self.started + PATIENCE;
+        let is_urgent = urgency == Urgency::Now || now > self.started + IDLE_TIMEOUT;
         if result.is_err()
             && is_urgent
             && let Some((training, sender)) = self.reserve.take()

@@ -37,6 +37,8 @@ impl<'a> Recorder<'a> {
 
     /// Waits for a point after now, and returns the command that restores it. `write` keeps the recorder from idling.
     pub(crate) fn mark(&self, write: impl Fn()) -> String {
+        // A point may be sampled between `now` and the next write, and tests expect at least one to be restored.
+        write();
         let now = SystemTime::UNIX_EPOCH
             .elapsed()
             .expect("a time")

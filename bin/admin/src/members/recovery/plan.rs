@@ -1,6 +1,7 @@
 //! Decides, from one survey of the nodes, which of them a recovery promotes.
 
 use almandine_cluster::health::Facts;
+use almandine_cluster::replication_ids::History;
 use almandine_cluster::slot::SlotSet;
 use anyhow::{Result, bail, ensure};
 
@@ -75,7 +76,8 @@ pub(super) fn plan(deployment: &Deployment, choices: &Choices<'_>) -> Result<Vec
     for primary in affected {
         let shard = deployment.replicas_of(primary).chain([primary]);
         let survivors = shard.filter(|node| node.info.is_ok());
-        let best = survivors.max_by_key(|node| Rank {
+        let survivors = Vec::from_iter(survivors);
+        let best = survivors.iter().copied().max_by_key(|node| Rank {
             is_chosen: chosen.contains(node),
             has_authority: has_authority(deployment, node),
             offset: node.offset().unwrap_or(0),
@@ -83,6 +85,15 @@ pub(super) fn plan(deployment: &Deployment, choices: &Choices<'_>) -> Result<Vec
             is_fit: objection(deployment, &facts, node).is_none(),
             keys: node.keys().unwrap_or(0),
         });
+        if let Some(best) = best
+            && !chosen.contains(best)
+            && !has_authority(deployment, best)
+            && let Some(newer) = survivors.iter().find(|it| has_superseded(it, best))
+        {
+            bail!(
+                "{best} has the highest offset, but {newer} has other writes from after a later failover; choose one with `almandine recover --promote NODE`, and the other's writes go to quarantine"
+            );
+        }
         let action = match best {
             Some(node) => Action::Promote(node.clone()),
             None => spares.next().cloned().map_or(Action::None, Action::Abandon),
@@ -99,6 +110,33 @@ pub(super) fn plan(deployment: &Deployment, choices: &Choices<'_>) -> Result<Vec
         );
     }
     Ok(repairs)
+}
+
+/// Whether the stream of `node` has left that of `other` at a failover, and both have continued. Their offsets then count
+/// different writes, and those of `node` are the later ones.
+fn has_superseded(node: &Node, other: &Node) -> bool {
+    let (Some((history, end)), Some((theirs, their_end))) = (stream(node), stream(other)) else {
+        return false;
+    };
+    let Some(common) = history.common_offset(end, &theirs, their_end) else {
+        return false;
+    };
+    let have_diverged = common < end && common < their_end;
+    have_diverged && history.has_prefix(theirs.id_of_last_write(their_end), common)
+}
+
+/// Returns a node's last two replication IDs, and its offset.
+fn stream(node: &Node) -> Option<(History, u64)> {
+    let info = node.info.as_ref().ok()?;
+    let id = |name| info.get(name)?.parse().ok();
+    let branch = node
+        .number("second_repl_offset")
+        .and_then(|next| next.checked_sub(1));
+    let earlier = Vec::from_iter(id("master_replid2").zip(branch));
+    Some((
+        History::restore(id("master_replid")?, earlier),
+        node.offset()?,
+    ))
 }
 
 /// Fails if a node that may have the most data cannot be compared, or could continue as a second primary.

@@ -293,3 +293,41 @@ fn the_plan_states_what_may_be_lost() {
         assert_eq!(loss, expected);
     }
 }
+
+#[test]
+fn a_longer_stream_does_not_displace_the_writes_of_a_later_primary() {
+    // The stream has the ID `id`, and had `earlier` up to `branch`.
+    let node = |name, offset: u64, id: &str, earlier: &str, branch: i64| {
+        let info = format!(
+            "master_repl_offset:{offset} master_replid:{} master_replid2:{} second_repl_offset:{}",
+            id.repeat(40),
+            earlier.repeat(40),
+            branch + 1
+        );
+        let mut node = replica(name, offset);
+        node.info = Node::example(name, Role::Replica, &info).info;
+        node
+    };
+    let old = |offset| node(FIRST, offset, "a", "0", -2);
+    let restarted = |offset: u64| node(FIRST, offset, "c", "a", offset as i64);
+    let new = |offset| node(SECOND, offset, "b", "a", 100);
+    let refusal = "after a later failover";
+    for (first, second, words, expected) in [
+        (old(500), new(200), &[][..], refusal),
+        (restarted(500), new(200), &[], refusal),
+        (old(500), new(200), &[FIRST], FIRST),
+        (old(500), new(200), &[SECOND], SECOND),
+        (old(500), new(100), &[], FIRST),
+        (old(150), new(200), &[], SECOND),
+        (old(100), new(200), &[], SECOND),
+    ] {
+        let deployment = without_quorum([dead(primary(0)), first, second]);
+        let outcome = outcome(&deployment, words);
+        let is_expected = if expected == refusal {
+            outcome.contains(refusal)
+        } else {
+            outcome == expected
+        };
+        assert!(is_expected, "{outcome} instead of {expected}");
+    }
+}

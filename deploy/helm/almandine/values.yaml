@@ -47,8 +47,8 @@ tls:
   # A Secret with tls.crt, tls.key and ca.crt. If set, clients, replication and the bus use only TLS.
   existingSecret: ""
   requireClientCertificates: false
-  # HTTPS for the console, the metrics and the probes. Recommended; scrapers that use plain HTTP stop working.
-  http: false
+  # With existingSecret, the console, the metrics and the probes use HTTPS. false sends their logins in clear.
+  http: true
 
 # Each node's availability-zone. none; host: the name of its Kubernetes node; zone: the pod's
 # topology.kubernetes.io/zone label; region: that too, and its region from the label topology.kubernetes.io/region.
@@ -116,7 +116,7 @@ standby:
   # Its key with the password of the Sentinels, if they have one.
   sentinelPasswordKey: ""
   tls:
-    # Connect with TLS. Implied by existingSecret.
+    # Connect with TLS. Implied by existingSecret, and by tls.existingSecret unless config has "standby-tls: false".
     enabled: false
     # A Secret with the other site's ca.crt. If empty, the CAs of the image are trusted.
     existingSecret: ""
@@ -159,7 +159,7 @@ hooks:
 serviceMonitor:
   enabled: false
   interval: 15s
-  # With tls.http, the name that Prometheus expects in the certificate. If empty, NAME.NAMESPACE.svc.
+  # With TLS, the name that Prometheus expects in the certificate. If empty, NAME.NAMESPACE.svc.
   serverName: ""
   labels: {}
 

@@ -138,7 +138,7 @@ impl Credentials {
         let chains = server_certs.iter().chain([&client_cert]);
         let first_to_expire = first_to_expire(chains.flat_map(|it| &it.cert), authorities);
         let is_server_only =
-            params.tls_cluster && !certificate::allows_client_auth(&client_cert.cert[0]);
+            params.needs_tls_cluster() && !certificate::allows_client_auth(&client_cert.cert[0]);
         let has_client_cert = !params.tls_client_cert_file.is_empty();
         let in_use = [
             certificate::CertificateInfo::of(&server_certs[0].cert[0]),
@@ -414,14 +414,21 @@ impl<'a> CertKeyFiles<'a> {
 /// Fails if the parameters cannot do without a CA.
 fn allow_missing_ca(params: &Params) -> Result<(), TlsConfigError> {
     let needs_ca = [
-        ("tls-cluster", params.tls_cluster),
-        ("tls-replication", params.tls_replication),
+        ("tls-cluster", params.needs_tls_cluster()),
+        ("tls-replication", params.needs_tls_replication()),
         (
             "tls-auth-clients",
             params.tls_port != 0 && params.tls_auth_clients != ClientAuth::No,
         ),
     ];
     match needs_ca.into_iter().find(|(_, needs_ca)| *needs_ca) {
+        Some((param @ ("tls-cluster" | "tls-replication"), _)) if params.is_tls_only() => {
+            let reason = format!(
+                "with port 0, links between nodes use TLS, which needs tls-ca-cert-file or tls-ca-cert-dir; \
+                 '{param} no' sends their data in clear instead"
+            );
+            Err(TlsConfigError::new(param, reason))
+        }
         Some((param, _)) => Err(TlsConfigError::new(
             param,
             "Either tls-ca-cert-file or tls-ca-cert-dir must be specified when tls-cluster, tls-replication or tls-auth-clients are enabled!",

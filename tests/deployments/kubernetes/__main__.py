@@ -27,7 +27,7 @@ RELEASES: dict[str, Json] = {
     "cache": {"mode": "standalone", "config": {"maxmemory-policy": "volatile-lru"}, **cases.memory("300Mi")},
     "group": {"mode": "group", "group": {"replicas": 2}},
     "cluster": {"mode": "cluster", "cluster": {"shards": 3, "replicas": 0}},
-    "standalone-tls": {"mode": "standalone", "tls": {"existingSecret": TLS_SECRET, "http": True}},
+    "standalone-tls": {"mode": "standalone", **TLS},
     "group-tls": {"mode": "group", **TLS},
     "cluster-tls": {"mode": "cluster", "cluster": {"shards": 1, "replicas": 2}, **TLS},
     "spread": {"mode": "group", "failureDomain": "host", "tolerations": [EVICT_SOON]},

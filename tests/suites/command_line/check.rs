@@ -216,6 +216,21 @@ fn checks_cluster_state_against_the_configuration() {
 }
 
 #[test]
+fn a_node_with_only_a_tls_port_needs_a_ca_if_it_has_peers() {
+    let dir = Directory::new();
+    let node =
+        "--no-files --port 0 --tls-port 1 --tls-cert-file a --tls-key-file b --tls-auth-clients no";
+    for (flags, code, text) in [
+        ("--save 60 1", 0, "files not checked"),
+        ("--cluster-enabled yes", 1, "'tls-cluster no'"),
+        ("--cluster-enabled yes --tls-cluster no", 0, "not checked"),
+        ("--replicaof localhost 2", 1, "'tls-replication no'"),
+    ] {
+        assert_check(&dir, &format!("{node} {flags}"), code, text);
+    }
+}
+
+#[test]
 fn checks_the_flags_of_a_node() {
     let dir = Directory::new();
     dir.write("node.conf", "maxmemory 1gb\n");

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 pub(super) const MODES: [&str; 3] = ["standalone", "group", "cluster"];
 /// Values that enable the optional parts of the templates.
-pub(super) const OPTIONS: &str = "tls.existingSecret=tls,tls.http=true,auth.metricsPasswordKey=metrics,auth.existingSecret=auth,serviceMonitor.enabled=true,\
+pub(super) const OPTIONS: &str = "tls.existingSecret=tls,auth.metricsPasswordKey=metrics,auth.existingSecret=auth,serviceMonitor.enabled=true,\
     failureDomain=zone,persistence.storageClass=fast,podLabels.a=b,podAnnotations.a=b,nodeSelector.a=b,\
     extraVolumes[0].name=acl,extraVolumes[0].secret.secretName=acl,extraVolumeMounts[0].name=acl,extraVolumeMounts[0].mountPath=/acl,\
     tolerations[0].operator=Exists,imagePullSecrets[0].name=registry,priorityClassName=high,\
@@ -110,7 +110,6 @@ fn invalid_values_are_rejected() {
             "a group or a cluster",
         ),
         ("standby.tls.clientCertificate=true", "existingSecret"),
-        ("tls.http=true", "tls.existingSecret"),
         ("resources.requests.memory=4Gi", "set both"),
         ("resources.requests.memory=512m", "thousandths"),
         ("config.port=7000", "managed by the chart"),
@@ -154,7 +153,7 @@ fn config_values_become_flags() {
 #[test]
 #[ignore = "needs Helm"]
 fn probes_and_scrapes_use_https_and_the_metrics_user() {
-    let values = "tls.existingSecret=tls,tls.http=true,serviceMonitor.enabled=true";
+    let values = "tls.existingSecret=tls,serviceMonitor.enabled=true";
     let yaml = Chart::find().helm(&["template", "--set", values]).success();
     assert_eq!(yaml.matches("scheme: HTTPS").count(), 3);
     // The check runs before the Secret has the password.
@@ -166,6 +165,14 @@ fn probes_and_scrapes_use_https_and_the_metrics_user() {
         "username: bWV0cmljcw==",
     ] {
         assert!(yaml.contains(text), "{text}");
+    }
+    for (values, has_flag) in [
+        ("serviceMonitor.enabled=true", false),
+        (&format!("{values},tls.http=false"), true),
+    ] {
+        let yaml = Chart::find().helm(&["template", "--set", values]).success();
+        assert!(!yaml.to_lowercase().contains("scheme: https"), "{values}");
+        assert_eq!(yaml.contains("--http-tls"), has_flag, "{values}");
     }
 }
 

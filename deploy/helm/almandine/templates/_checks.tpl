@@ -29,7 +29,6 @@
   {{- if and .sentinelPasswordKey (not .existingSecret) }}{{ fail "standby.sentinelPasswordKey needs standby.existingSecret" }}{{ end -}}
   {{- if and (.tls).clientCertificate (not (.tls).existingSecret) }}{{ fail "standby.tls.clientCertificate needs standby.tls.existingSecret" }}{{ end -}}
 {{- end -}}
-{{- if and .Values.tls.http (not .Values.tls.existingSecret) }}{{ fail "tls.http needs tls.existingSecret" }}{{ end -}}
 {{- $reserved := "^((tls-|endpoint-(tls-)?|http-|sentinel-|cluster-|bus-)?port|http-bind|dir|daemonize|requirepass|masterauth|replication-group|cluster(-(enabled|seeds|secret|primaries|replicas|announce-ip))?)$" -}}
 {{- range keys .Values.config -}}
   {{- if regexMatch $reserved . }}{{ fail (printf "config.%s is managed by the chart" .) }}{{ end -}}

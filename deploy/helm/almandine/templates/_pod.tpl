@@ -6,9 +6,6 @@ save: ""
 http-port: 9121
 # The kubelet probes the pod's first address, which may be IPv6.
 http-bind: "* -::*"
-{{- if .Values.tls.http }}
-http-tls: true
-{{- end }}
 {{- with include "almandine.metricsPasswordKey" . }}
 http-metrics-password-file: /auth/{{ . }}
 {{- end }}
@@ -67,6 +64,7 @@ tls-key-file: /tls/tls.key
 tls-ca-cert-file: /tls/ca.crt
 tls-auth-clients: {{ .Values.tls.requireClientCertificates | ternary "yes" "optional" | quote }}
 tls-auto-reload-interval: 60
+http-tls: {{ .Values.tls.http }}
 tls-replication: true
 tls-cluster: true
 {{- if eq .Values.mode "group" }}
@@ -79,7 +77,7 @@ sentinel-tls-only: true
 {{- define "almandine.pod" -}}
 {{- $name := include "almandine.name" . -}}
 {{- $hasPeers := ne .Values.mode "standalone" -}}
-{{- $scheme := .Values.tls.http | default false | ternary ", scheme: HTTPS" "" -}}
+{{- $scheme := and .Values.tls.http (not (empty .Values.tls.existingSecret)) | ternary ", scheme: HTTPS" "" -}}
 {{- $standbySecrets := dict "standby" (.Values.standby).existingSecret "standby-tls" ((.Values.standby).tls).existingSecret -}}
 {{- $parameters := include "almandine.parameters" . | fromYaml -}}
 {{- range $key, $value := .Values.config }}{{ $_ := set $parameters $key $value }}{{ end -}}

@@ -14,7 +14,7 @@ spec:
     # Only the headless Service has this port, so each pod is scraped once, whether or not it is ready.
     - port: http-metrics
       interval: {{ .Values.serviceMonitor.interval }}
-      {{- if .Values.tls.http }}
+      {{- if and .Values.tls.http .Values.tls.existingSecret }}
       scheme: https
       tlsConfig:
         ca: {secret: {name: {{ quote .Values.tls.existingSecret }}, key: ca.crt}}

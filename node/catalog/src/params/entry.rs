@@ -84,6 +84,7 @@ impl Param {
             [word] if self.multi_word => (self.read)(params, &split_words(word))?,
             words => (self.read)(params, words)?,
         }
+        params.derive_tls(self.name);
         match self.support {
             Support::Refused(reason) if !self.is_default(params) => Err(ParamError::new(reason)),
             _ => Ok(()),
@@ -223,6 +224,8 @@ macro_rules! parameters {
             )*)*
             /// The parameters whose default in this process is not the table's. CONFIG REWRITE always writes them.
             pub changed_defaults: Vec<&'static str>,
+            /// The parameters that keep their value when `tls-port` becomes the only data port.
+            pub explicit_tls: $crate::params::tls_only::ExplicitTls,
         }
 
         impl Default for Params {
@@ -230,6 +233,7 @@ macro_rules! parameters {
                 Params {
                     $($($field: $crate::params::entry::default_of(&$kind, $default),)*)*
                     changed_defaults: Vec::new(),
+                    explicit_tls: Default::default(),
                 }
             }
         }

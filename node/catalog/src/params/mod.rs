@@ -13,7 +13,7 @@
 //!   security.rs      token login and the audit log        successor.rs      what a primary's successor must match
 //!   endpoint.rs      endpoint validation                  secret_files.rs   secrets that are read from files
 //!   per_database.rs  values for single databases          probability.rs    error rates of filters
-//!   time_series.rs   defaults of time series
+//!   time_series.rs   defaults of time series              tls_only.rs       what a TLS-only port implies
 //! ```
 //!
 //! Every source uses the same parser for a parameter, so CONFIG SET accepts whatever CONFIG GET prints.
@@ -44,6 +44,7 @@ mod table;
 mod tests;
 pub mod text;
 mod time_series;
+mod tls_only;
 mod version;
 
 use std::borrow::Cow;

@@ -88,7 +88,7 @@ pub fn rewritten(
 ) -> Vec<u8> {
     let mut lines: Vec<Line> = text_lines(old).map(Line::read).collect();
     let mut added = update_account_lines(&mut lines, accounts);
-    let defaults = Params::default();
+    let defaults = params.defaults();
     for param in TABLE
         .iter()
         .filter(|it| !params.is_from_secret_file(it.name))

@@ -64,7 +64,7 @@ topic! {
         }
 
         /// Reject plaintext connections on `sentinel-port`. Otherwise, a node with `tls-port` accepts both TLS and
-        /// plaintext there.
+        /// plaintext there. The default is `yes` with `port 0` and a `tls-port`.
         sentinel_tls_only: bool {
             default: "no",
             kind: YesNo,

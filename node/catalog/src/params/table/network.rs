@@ -262,7 +262,7 @@ topic! {
         }
 
         /// Serve `http-port` over HTTPS, with the certificate in `tls-cert-file`. Only the health checks stay available
-        /// over plain HTTP.
+        /// over plain HTTP. The default is `yes` with `port 0` and a `tls-port`.
         http_tls: bool {
             default: "no",
             kind: YesNo,

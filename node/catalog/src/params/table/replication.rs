@@ -359,7 +359,7 @@ topic! {
             successor: Rehearsed,
         }
 
-        /// Connect to the TLS ports of the other site.
+        /// Connect to the TLS ports of the other site. The default is `yes` with `port 0` and a `tls-port`.
         standby_tls: bool {
             default: "no",
             kind: YesNo,

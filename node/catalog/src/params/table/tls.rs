@@ -13,7 +13,7 @@ topic! {
             successor: Enabled,
         }
 
-        /// Use mutual TLS on the cluster bus.
+        /// Use mutual TLS on the cluster bus, and TLS for MIGRATE. The default is `yes` with `port 0` and a `tls-port`.
         tls_cluster: bool {
             default: "no",
             kind: YesNo,
@@ -22,7 +22,7 @@ topic! {
             successor: Rehearsed,
         }
 
-        /// Use TLS for a replica's connection to its primary.
+        /// Use TLS for a replica's connection to its primary. The default is `yes` with `port 0` and a `tls-port`.
         tls_replication: bool {
             default: "no",
             kind: YesNo,

@@ -95,6 +95,13 @@ impl User {
                 .any(|selector| is_sufficient(selector))
     }
 
+    /// Returns whether one selector grants read permission on every key of every database.
+    pub fn may_read_all_databases(&self) -> bool {
+        let is_sufficient =
+            |it: &Selector| it.databases == Databases::All && it.keys.allows_all(Permissions::READ);
+        self.effective_selectors.iter().any(|it| is_sufficient(it))
+    }
+
     /// Returns whether the user may run `request` on all keys with these prefixes.
     pub fn may_access_prefixes(
         &self,

@@ -1,5 +1,5 @@
-//! HTTP access control. Health checks are public. Metrics and the console require permission to run INFO and
-//! SLOWLOG GET, whose data they expose.
+//! HTTP access control. Health checks are public. Metrics and the console require permission to run INFO. The
+//! console shows keys, commands and clients only to a user with further permissions.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -20,9 +20,6 @@ pub enum Access {
     /// Protected mode: the request is from another host and no password is set.
     Protected,
 }
-
-/// Commands that a user must be allowed to run to get access.
-const REQUIRED_COMMANDS: [&[&[u8]]; 2] = [&[b"info"], &[b"slowlog", b"get"]];
 
 /// The HTTP user of `http-metrics-password`. It is not in the ACL, so it cannot run commands.
 const METRICS_USER: &[u8] = b"metrics";
@@ -121,9 +118,9 @@ fn parse_bearer(header: &[u8]) -> Option<Presented<'_>> {
         })
 }
 
-/// Returns whether `user` may run the commands whose data the console shows.
+/// Returns whether `user` may read the metrics and sign in to the console.
 pub(super) fn may_monitor(user: &User) -> bool {
-    REQUIRED_COMMANDS.iter().all(|call| user.may_call(call))
+    user.may_call(&[b"info"])
 }
 
 /// Parses `Basic` credentials into a username and password.
@@ -221,10 +218,7 @@ mod tests {
             .expect("password is valid");
         let mut acl = AclSnapshot::new(&params, table::index());
         for (name, rules) in [
-            (
-                &b"monitor"[..],
-                [&b"on"[..], b">p", b"+info", b"+slowlog|get"],
-            ),
+            (&b"monitor"[..], [&b"on"[..], b">p", b"+info", b"~app:*"]),
             (b"app", [b"on", b">p", b"~*", b"+@read"]),
         ] {
             let defaults = Defaults {

@@ -299,11 +299,13 @@ const renderEvents = ({ deployment: { events } }) => {
 
 /** Why findings are missing, each with a test for the nodes that it applies to. */
 const GAPS = [
-  [(it) => it.outcome === 'denied', 'The node does not accept this user. It needs the same password there, and permission for INFO and SLOWLOG GET.'],
+  [(it) => it.outcome === 'denied', 'The node does not accept this user. It needs the same password there, and permission for INFO.'],
   [(it) => it.outcome === 'no_reply', 'The node has not replied yet.'],
   [(it) => it.outcome === 'older_release', 'The node runs an older release.'],
   [(it) => it.age_ms > BUSY_MS, 'The node is busy, so its findings are out of date.'],
   [(it) => it.hides_keys, 'Keys that this user may not read are left out.'],
+  [(it) => it.hides_commands, 'Slow commands need permission for SLOWLOG GET.'],
+  [(it) => it.hides_arguments, 'The arguments of slow commands need permission to read all keys in all databases.'],
   [(it) => it.hides_clients, 'Slow clients need permission for CLIENT LIST.'],
 ];
 const originOf = (it) => `on ${it.is_primary ? '' : 'replica '}${withHost(it.node)}`;
@@ -336,7 +338,7 @@ const renderDiagnosis = ({ nodes, slow, hot_keys: hotKeys, big_keys: bigKeys, cl
     return create('li', '', time && create('time', '', time), create('span', '', create('code', '', name), create('span', 'meta', meta)), create('strong', '', value));
   }), isPartial ? 'None on the nodes that have reported.' : placeholder));
   const database = (it) => it.db > 0 && `database ${it.db}`;
-  list('slow', slow, 'The slow log is empty.', (it) => ({
+  list('slow', slow, nodes.some((it) => it.hides_commands) ? 'None that this user may see.' : 'The slow log is empty.', (it) => ({
     time: formatTime(it.at_s * 1000), name: it.command, details: [it.name ? `${it.name} (${it.client})` : it.client], value: formatMicros(it.micros),
   }));
   list('hot-keys', hotKeys, 'No requests for keys yet.', (it) => ({

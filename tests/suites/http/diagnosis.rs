@@ -152,7 +152,10 @@ fn console_of_a_replica_shows_the_causes_on_the_primary_as_text() {
     wait_for_text(browser, "#big-keys li", "app:big");
     wait_for_text(browser, "#diagnosis-gaps", "may not read");
     wait_for_text(browser, "#diagnosis-gaps", "CLIENT LIST");
+    wait_for_text(browser, "#diagnosis-gaps", "arguments of slow commands");
     call(&mut client, "ACL SETUSER default -slowlog");
+    wait_for_text(browser, "#diagnosis-gaps", "SLOWLOG GET");
+    call(&mut client, "ACL SETUSER default -info");
     wait_for_text(browser, "#diagnosis-gaps", "does not accept");
     browser.wait_until("!document.querySelector('main').textContent.includes('<img')");
     assert_eq!(browser.console_errors(), [""; 0]);
@@ -187,21 +190,58 @@ fn the_owner_of_the_data_decides_what_each_viewer_sees() {
     for rules in [
         "reset",
         "reset on >other ~* +@all",
-        "reset on >secret ~* +@all -slowlog|get",
+        "reset on >secret ~* +@all -info",
     ] {
         let seen = as_ops(rules);
         assert_eq!(column(&seen, "nodes", "outcome")[0], "denied", "{rules}");
-        for data in ["private", "app:big", "argument", "stalled"] {
+        for data in ["private", "app:big", "ECHO", "stalled"] {
             assert!(!seen.to_string().contains(data), "{rules}: {seen}");
         }
     }
     let seen = as_ops("reset on >secret %R~app:* %W~private +info +slowlog|get");
     assert_eq!(column(&seen, "big_keys", "key"), ["app:big"]);
     assert!(!column(&seen, "hot_keys", "key").contains(&"private"));
-    assert!(column(&seen, "slow", "command").contains(&"ECHO argument"));
+    assert!(column(&seen, "slow", "command").contains(&"ECHO"));
+    assert!(!seen.to_string().contains("ECHO argument"), "{seen}");
     assert_eq!(column(&seen, "clients", "name"), [""; 0]);
+    let seen = as_ops("%R~*");
+    assert!(column(&seen, "slow", "command").contains(&"ECHO argument"));
     let seen = as_ops("+client|list");
     assert!(column(&seen, "clients", "name").contains(&"stalled"));
+}
+
+#[test]
+fn a_confined_viewer_sees_no_other_keys_or_values_on_any_route() {
+    let node = HttpNode::start(&[]);
+    let mut client = node.node.client();
+    call(&mut client, "SET app:own x");
+    log_as_slow(&mut client, "SET payroll confidential");
+    call(&mut client, "ACL SETUSER default >root");
+    let json = ["/status.json", "/diagnosis.json"];
+    let body = |path, login| get(node.http, path, login).body;
+    assert!(wait_until(TIMEOUT, || {
+        json.iter()
+            .all(|it| body(it, ROOT).contains("confidential"))
+            && body("/diagnosis.json", ROOT).contains("app:own")
+    }));
+    for rules in [
+        "~app:*",
+        "~app:* +slowlog|get +client|list",
+        "~* db=1 +slowlog|get",
+        "%W~* +slowlog|get",
+    ] {
+        let line = format!("ACL SETUSER ops reset on >secret +info {rules}");
+        call(&mut client, &line);
+        for path in ["/", "/metrics", json[0], json[1]] {
+            let response = get(node.http, path, OPS);
+            assert_eq!(response.status, 200, "{rules}: {path}");
+            for data in ["payroll", "confidential"] {
+                assert!(!response.body.contains(data), "{rules}: {path}");
+            }
+        }
+        let sees_own_key = body("/diagnosis.json", OPS).contains("app:own");
+        assert_eq!(sees_own_key, rules.starts_with("~app:*"), "{rules}");
+    }
 }
 
 #[test]

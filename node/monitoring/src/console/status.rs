@@ -2,9 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use almandine_acl::User;
 use almandine_catalog::VERSION;
 use almandine_catalog::params::kind::Keywords;
 use almandine_engine::cluster::announced;
+use almandine_engine::report::commands::SlowLog;
 use almandine_engine::report::members::Members;
 use almandine_engine::report::{CommandThreadReport, NodeReport};
 use almandine_engine::stats::commandlog::Entry;
@@ -77,6 +79,15 @@ pub(super) struct SlowCommand {
     name: String,
 }
 
+/// How much of the slow log a viewer sees.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SlowLogAccess {
+    Denied,
+    /// The commands without their arguments.
+    Names,
+    Complete,
+}
+
 /// Samples for the charts, oldest first.
 #[derive(Serialize)]
 struct TimeSeries {
@@ -86,14 +97,14 @@ struct TimeSeries {
 }
 
 /// Renders the JSON document. `shard` is the command thread's latest report and its age, if there is
-/// one yet. The slow log is left out unless `shows_commands` is set.
+/// one yet. `viewer` decides how much of the slow log is shown.
 pub fn render(
     now: Instant,
     phase: Phase,
     node: &NodeReport,
     shard: Option<(&CommandThreadReport, Duration)>,
     console: &Console,
-    shows_commands: bool,
+    viewer: Option<&User>,
 ) -> String {
     let history = &console.history.recent;
     let report = shard.map(|(report, _)| report);
@@ -108,8 +119,8 @@ pub fn render(
         witnesses: witnesses(node),
         failovers: node.members.as_ref().map(failovers),
         slow: report
-            .filter(|_| shows_commands)
-            .map(slow)
+            .zip(viewer)
+            .map(|(report, user)| SlowLogAccess::of(user).select(&report.slow))
             .unwrap_or_default(),
         history: TimeSeries {
             step_ms: u64::try_from(ChartSamples::INTERVAL.as_millis()).unwrap_or(u64::MAX),
@@ -149,17 +160,37 @@ fn failovers(members: &Members) -> Vec<Failover> {
     .collect()
 }
 
-fn slow(shard: &CommandThreadReport) -> Vec<SlowCommand> {
-    shard.slow.newest.iter().map(SlowCommand::new).collect()
+impl SlowLogAccess {
+    /// Any argument can hold any data, as those of a script do. A command's declared keys therefore do not decide who
+    /// sees it.
+    pub(super) fn of(user: &User) -> SlowLogAccess {
+        if !user.may_call(&[b"slowlog", b"get"]) {
+            SlowLogAccess::Denied
+        } else if user.may_read_all_databases() {
+            SlowLogAccess::Complete
+        } else {
+            SlowLogAccess::Names
+        }
+    }
+
+    pub(super) fn select(self, log: &SlowLog) -> Vec<SlowCommand> {
+        let words_max = match self {
+            SlowLogAccess::Denied => return Vec::new(),
+            SlowLogAccess::Names => 1,
+            SlowLogAccess::Complete => usize::MAX,
+        };
+        let entries = log.newest.iter();
+        entries.map(|it| SlowCommand::new(it, words_max)).collect()
+    }
 }
 
 impl SlowCommand {
-    pub(super) fn new(entry: &Entry) -> SlowCommand {
+    fn new(entry: &Entry, words_max: usize) -> SlowCommand {
         let name = String::from_utf8_lossy(&entry.name).into_owned();
         SlowCommand {
             at_s: entry.time_s,
             micros: entry.value,
-            command: command(&entry.args),
+            command: command(&entry.args[..entry.args.len().min(words_max)]),
             client: truncated(entry.peer.clone(), CLIENT_MAX),
             name: truncated(name, CLIENT_MAX),
         }

@@ -89,7 +89,7 @@ pub(super) async fn respond(
             extra_headers: &[CHALLENGE],
             ..Response::line(
                 Status::UNAUTHORIZED,
-                "authentication required: log in as a user with permission for INFO and SLOWLOG GET",
+                "authentication required: log in as a user with permission for INFO",
             )
         },
         Access::Protected => Response::line(
@@ -147,7 +147,7 @@ async fn render(
             &node,
             thread_report,
             &console,
-            user.is_some(),
+            user.as_deref(),
         );
         return Response::text(Status::OK, JSON, text);
     }

@@ -9,7 +9,7 @@ use almandine_engine::report::diagnosis::{self, Diagnosis};
 use almandine_engine::stats::{big_keys, key_sampler};
 use serde::{Deserialize, Serialize};
 
-use crate::console::status::{SlowCommand, quoted, truncated};
+use crate::console::status::{SlowCommand, SlowLogAccess, quoted, truncated};
 use crate::console::summary::decode;
 
 /// Rows in each list. Together with the limits on text, this keeps a message below the limit of the bus.
@@ -54,6 +54,8 @@ pub(super) struct Coverage {
     scanned_percent: Option<usize>,
     hides_keys: bool,
     hides_clients: bool,
+    hides_commands: bool,
+    hides_arguments: bool,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -117,6 +119,7 @@ impl Findings {
         let big = all.big_keys.iter().flat_map(|(keys, _)| keys);
         let big_keys = rows(big.filter(|it| is_readable(it.db, &it.name)), BigKey::new);
         let hides_clients = !user.may_call(&[b"client", b"list"]);
+        let slow_log = SlowLogAccess::of(user);
         let mut errors = Vec::from_iter(all.errors.0.iter());
         errors.sort_by_key(|(_, count)| Reverse(*count));
         Findings {
@@ -126,8 +129,10 @@ impl Findings {
                 scanned_percent: all.big_keys.as_ref().map(|(_, percent)| *percent),
                 hides_keys,
                 hides_clients,
+                hides_commands: slow_log == SlowLogAccess::Denied,
+                hides_arguments: slow_log == SlowLogAccess::Names,
             },
-            slow: rows(all.slow.newest.iter(), SlowCommand::new),
+            slow: rows(slow_log.select(&all.slow).into_iter(), |it| it),
             hot_keys,
             big_keys,
             clients: rows(

@@ -80,7 +80,7 @@ impl Viewer {
 }
 
 impl Credentials {
-    /// Returns the viewer's user on this node, if it may run INFO and SLOWLOG GET. As on the data port, a viewer that
+    /// Returns the viewer's user on this node, if it may run INFO. As on the data port, a viewer that
     /// fails to authenticate is the default user if that has no password.
     pub fn authorize(
         &self,
@@ -137,8 +137,8 @@ mod tests {
     fn viewer_needs_the_password_and_the_permissions_of_the_owner() {
         let acl = acl(&[
             ("default", ">root"),
-            ("ops", "on >old >new +info +slowlog|get"),
-            ("app", "on >p ~* +info +@read"),
+            ("ops", "on >old >new +info"),
+            ("app", "on >p ~* +@read"),
             ("former", "off >p +@all"),
         ]);
         let is_admitted = |login| viewer(login).authorize(&Params::default(), &acl).is_some();
@@ -166,7 +166,7 @@ mod tests {
     fn anonymous_viewer_is_subject_to_protected_mode_and_the_default_user() {
         let from =
             |ip: Ipv4Addr, acl| Viewer::new(None, ip.into()).authorize(&Params::default(), acl);
-        let (open, locked) = (acl(&[]), acl(&[("default", "-slowlog")]));
+        let (open, locked) = (acl(&[]), acl(&[("default", "-info")]));
         assert!(from(Ipv4Addr::LOCALHOST, &open).is_some());
         assert!(from(Ipv4Addr::new(192, 0, 2, 1), &open).is_none());
         assert!(from(Ipv4Addr::LOCALHOST, &locked).is_none());

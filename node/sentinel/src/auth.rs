@@ -1,16 +1,66 @@
 //! Authentication on the Sentinel port. Client libraries send no password, the Sentinel password or the data port's
-//! password, and most offer no choice, so both passwords are accepted. Without `sentinel-password`, queries are open to
-//! all clients and admin commands require the data port's password.
+//! password, and most offer no choice, so both passwords are accepted. Without `sentinel-password`, the commands that
+//! those libraries need are open to all clients, and every other one requires the data port's password.
 
 use almandine_acl::DEFAULT_USER;
 use almandine_audit::{Event, Outcome, Record, text};
-use almandine_catalog::Args;
 use almandine_catalog::params::Params;
+use almandine_catalog::{Args, Command, Flags, Handlers};
 use almandine_engine::execution::Requests;
 use almandine_engine::node::login::{Attempt, Presented};
 use almandine_protocol::{Batch, Limits, Parser, write_request};
 
 use super::{Port, PortClient};
+
+/// The commands with which client libraries connect, find the nodes and follow a failover. By default most of them send
+/// the data port's password only to data nodes. A container stands for all its subcommands.
+const DISCOVERY: [&str; 29] = [
+    "auth",
+    "client|caching",
+    "client|getname",
+    "client|id",
+    "client|reply",
+    "client|setinfo",
+    "client|setname",
+    "client|tracking",
+    "command",
+    "echo",
+    "hello",
+    "info",
+    "ping",
+    "psubscribe",
+    "punsubscribe",
+    "quit",
+    "role",
+    "select",
+    "sentinel|get-master-addr-by-name",
+    "sentinel|get-primary-addr-by-name",
+    "sentinel|master",
+    "sentinel|masters",
+    "sentinel|primaries",
+    "sentinel|primary",
+    "sentinel|replicas",
+    "sentinel|sentinels",
+    "sentinel|slaves",
+    "subscribe",
+    "unsubscribe",
+];
+
+impl PortClient {
+    /// Whether the node has a password, and the client has not logged in.
+    pub(super) fn is_anonymous(&self) -> bool {
+        !self.is_trusted && self.user.is_none()
+    }
+
+    pub(super) fn may_run(&self, command: &Command<impl Handlers>) -> bool {
+        if command.flags.contains(Flags::ADMIN) {
+            return self.is_trusted;
+        }
+        let name = command.name;
+        let container = name.split_once('|').map_or(name, |it| it.0);
+        !self.is_anonymous() || DISCOVERY.contains(&name) || DISCOVERY.contains(&container)
+    }
+}
 
 /// Derives the port's parameters from those of the data node.
 pub(super) fn port_params(data: &Params) -> Params {

@@ -14,7 +14,14 @@ use super::table;
 const SECTIONS: [&str; 4] = ["server", "clients", "stats", "cpu"];
 
 pub(super) fn info(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
-    let (mut text, wants_sentinel) = info_sections(call, &SECTIONS, "sentinel");
+    let sections: &[&str] = if context.is_anonymous { &[] } else { &SECTIONS };
+    let (mut text, wants_sentinel) = info_sections(call, sections, "sentinel");
+    if context.is_anonymous {
+        // Some libraries recognize a Sentinel by these fields.
+        text.start_section("Server");
+        text.text("redis_version", &context.params.redis_version.to_string());
+        text.text("redis_mode", "sentinel");
+    }
     if wants_sentinel {
         let group_view = context.records.group_view;
         let status = match group_view.primary.verdict {

@@ -18,6 +18,8 @@ pub(super) struct PortContext<'a> {
     /// The data node and its parameters.
     pub(super) data_node: &'a Node,
     pub(super) params: &'a Params,
+    /// Whether the node has a password, and the client has not logged in.
+    pub(super) is_anonymous: bool,
 }
 
 /// The handler of a Sentinel-only command.

@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 use almandine_acl::Login;
 use almandine_catalog::params::Params;
-use almandine_catalog::{Args, CommandError, Flags, Run, Traits, index};
+use almandine_catalog::{Args, CommandError, Run, Traits, index};
 use almandine_engine::clients::Client;
 use almandine_engine::clients::session::Session;
 use almandine_engine::cluster::{Cluster, ClusterView};
@@ -232,12 +232,14 @@ impl Port {
                 self.authenticate(requests, client, out)
             }
             Ok(Found::Shared) => {
-                if is_admin_command(args) && !client.is_trusted {
+                let entry = commands::table::resolve_entry(args).ok().map(|it| it.1);
+                // Libraries try commands that the port lacks, and continue only after the usual error.
+                if entry.is_some_and(|it| !client.may_run(it)) {
                     self.reply_error(&NOAUTH, client, out);
                 } else {
                     stays_open = self.run_shared(requests, &mut client.session, out);
                 }
-                if let Ok((_, entry)) = commands::table::resolve_entry(args) {
+                if let Some(entry) = entry {
                     audit::report(&self.data_node, (entry, args), client, &out[start..]);
                 }
             }
@@ -291,6 +293,7 @@ impl Port {
             },
             data_node: &self.data_node,
             params: &self.params,
+            is_anonymous: client.is_anonymous(),
         };
         self.engine
             .core
@@ -320,19 +323,11 @@ const NOAUTH: CommandError = CommandError::new("NOAUTH Authentication required."
 /// Returned only for requests that were in flight when the port closed.
 const NO_GROUP: CommandError = CommandError::new("ERR This node belongs to no group");
 
-/// Returns whether a shared command is an admin command, which changes state or exposes other clients.
-fn is_admin_command(args: Args<'_>) -> bool {
-    let found = commands::table::index().resolve(args);
-    found.is_ok_and(|id| commands::table::entry(id).flags.contains(Flags::ADMIN))
-}
-
 /// Checks arity, authentication and subscriber mode, in the same order as the data port.
 fn check_allowed(entry: &Entry, args: Args<'_>, client: &PortClient) -> Result<(), CommandError> {
     index::check_arity(entry, args.len())?;
     let session = &client.session;
-    if !session.login.is_authenticated()
-        || (entry.flags.contains(Flags::ADMIN) && !client.is_trusted)
-    {
+    if !session.login.is_authenticated() || !client.may_run(entry) {
         return Err(NOAUTH);
     }
     match session.is_subscriber() && !entry.traits.contains(Traits::FOR_SUBSCRIBERS) {

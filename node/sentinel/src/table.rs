@@ -8,7 +8,7 @@ use super::control;
 use super::general::{self, Listed};
 use super::group::{self, Handler, PortContext};
 
-/// A Sentinel-only command. With [`Flags::ADMIN`] it requires authentication if the node has a password.
+/// A Sentinel-only command. With [`Flags::ADMIN`] it requires a user that may run FAILOVER, if the node has a password.
 pub(super) type Entry = Command<SentinelPort>;
 type Run = almandine_catalog::Run<SentinelPort>;
 

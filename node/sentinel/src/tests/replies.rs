@@ -249,7 +249,7 @@ fn with_passwords(sentinel_password: &str, data: &str) -> Port {
 #[test]
 fn accepts_either_password_and_guards_admin_commands() {
     const NOAUTH: &str = "-NOAUTH Authentication required.\r\n";
-    const QUERY: &str = "SENTINEL FLUSHCONFIG";
+    const QUERY: &str = "SENTINEL MASTERS";
     const CHANGE: &str = "SENTINEL RESET x";
     // Sentinel password, data password, first command, whether queries are then allowed, whether admin commands are.
     let cases = [
@@ -291,6 +291,49 @@ fn accepts_either_password_and_guards_admin_commands() {
         assert_eq!(changed != NOAUTH, may_change, "{case}");
         let listed = send(&mut port, &mut client, "CLIENT LIST");
         assert_eq!(listed != NOAUTH, may_change, "{case}");
+    }
+}
+
+#[test]
+fn a_client_without_the_password_gets_only_what_discovery_needs() {
+    let mut port = with_passwords("", "data");
+    let mut client = connect(&port);
+    let mut run = |line| send(&mut port, &mut client, line);
+    for line in [
+        "HELLO 3",
+        "CLIENT SETINFO lib-name redis-py",
+        "CLIENT SETNAME app",
+        "CLIENT TRACKING ON OPTIN",
+        "ROLE",
+        "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster",
+        "SENTINEL MASTER mymaster",
+        "SENTINEL REPLICAS mymaster",
+        "SENTINEL SLAVES mymaster",
+        "SENTINEL SENTINELS mymaster",
+        "SUBSCRIBE +switch-master",
+    ] {
+        assert!(!run(line).starts_with('-'), "{line}");
+    }
+    assert!(run("CLIENT MAINT_NOTIFICATIONS ON").starts_with("-ERR unknown subcommand"));
+    let info = run("INFO");
+    assert!(info.contains("redis_mode:sentinel") && info.contains("master0:"));
+    assert!(!info.contains("process_id") && !info.contains("connected_clients"));
+    let guarded = [
+        "ACL WHOAMI",
+        "CLIENT INFO",
+        "PUBLISH __sentinel__:hello x",
+        "SENTINEL CKQUORUM mymaster",
+        "SENTINEL CONFIG GET *",
+        "SENTINEL DEBUG",
+        "SENTINEL FLUSHCONFIG",
+    ];
+    for line in guarded {
+        assert!(run(line).starts_with("-NOAUTH"), "{line}");
+    }
+    run("AUTH data");
+    assert!(run("INFO").contains("process_id"));
+    for line in guarded {
+        assert!(!run(line).starts_with("-NOAUTH"), "{line}");
     }
 }
 

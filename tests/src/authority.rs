@@ -127,6 +127,23 @@ impl CertificateAuthority {
 
     /// Like `client`, but offers the given key exchange groups.
     pub fn client_with(&self, groups: Groups, address: SocketAddr, name: Option<&str>) -> Client {
+        let stream = TcpStream::connect(address).expect("connect to the node");
+        stream.set_nodelay(true).expect("set TCP_NODELAY");
+        stream
+            .set_read_timeout(Some(TIMEOUT))
+            .expect("set the read timeout");
+        stream
+            .set_write_timeout(Some(TIMEOUT))
+            .expect("set the write timeout");
+        Client(StreamOwned::new(self.session(groups, name), stream))
+    }
+
+    /// Starts TLS on `socket`, as a client that presents the certificate `name`.
+    pub fn secure(&self, socket: TcpStream, name: &str) -> impl Read + Write + use<> {
+        StreamOwned::new(self.session(CLASSIC, Some(name)), socket)
+    }
+
+    fn session(&self, groups: Groups, name: Option<&str>) -> ClientConnection {
         let mut roots = RootCertStore::empty();
         let ca_cert =
             CertificateDer::from_pem_file(self.path("ca.crt")).expect("read the CA certificate");
@@ -150,16 +167,7 @@ impl CertificateAuthority {
             }
         };
         let host = ServerName::try_from("localhost").expect("valid server name");
-        let session = ClientConnection::new(Arc::new(config), host).expect("create a TLS session");
-        let stream = TcpStream::connect(address).expect("connect to the node");
-        stream.set_nodelay(true).expect("set TCP_NODELAY");
-        stream
-            .set_read_timeout(Some(TIMEOUT))
-            .expect("set the read timeout");
-        stream
-            .set_write_timeout(Some(TIMEOUT))
-            .expect("set the write timeout");
-        Client(StreamOwned::new(session, stream))
+        ClientConnection::new(Arc::new(config), host).expect("create a TLS session")
     }
 }
 

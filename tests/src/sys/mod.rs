@@ -7,6 +7,8 @@
     reason = "system calls through libc; each block has a SAFETY comment"
 )]
 
+pub mod capture;
+
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::process::CommandExt;

@@ -1,4 +1,4 @@
-//! The audit log, token login and HTTPS.
+//! The audit log, token login, HTTPS, and what a stranger can read.
 //!
 //! The suite runs every command, allowed and denied, and compares the audit log with the expected records. Its tokens
 //! come from a test issuer and from a real kube-apiserver, and redis-py and go-redis renew theirs through failovers.
@@ -8,6 +8,7 @@ mod audit;
 mod every_command;
 mod https;
 mod issuer;
+mod leaks;
 mod outputs;
 mod token_clients;
 mod token_issuers;

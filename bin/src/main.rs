@@ -61,6 +61,7 @@ const DAEMON_PID_FILE: &str = "/var/run/redis.pid";
 
 fn main() -> ExitCode {
     almandine_platform::process::prepare();
+    almandine_platform::fs::make_new_files_private();
     if Alias::of_process() == Some(Alias::Client) {
         return almandine_admin::redis_cli();
     }
@@ -123,6 +124,7 @@ fn run(config: StartupConfig) -> ExitCode {
     for warning in warnings.chain(warning) {
         warn!("{warning}");
     }
+    startup::warn_of_exposed_files(&params, &users);
     let fatal = |reason: &str, code| {
         error!("{reason}");
         if !logs_to_terminal {

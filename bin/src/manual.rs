@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
+use almandine_platform::fs::restore_umask;
 use clap_complete::Shell;
 
 use crate::{cli, fail};
@@ -35,6 +36,8 @@ pub(crate) fn print_page() -> ExitCode {
 }
 
 pub(crate) fn write_pages(dir: &Path) -> ExitCode {
+    // The pages are for all users.
+    restore_umask();
     let written =
         fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(cli::command(), dir));
     exit_code(written, &dir.to_string_lossy())

@@ -1,8 +1,10 @@
 //! The PID file.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
+use almandine_platform::fs::make_public;
 use tracing::warn;
 
 /// A PID file that is removed on drop if it was written.
@@ -27,9 +29,24 @@ impl PidFile {
         if self.path.as_os_str().is_empty() {
             return;
         }
-        match fs::write(&self.path, format!("{}\n", std::process::id())) {
+        let text = format!("{}\n", std::process::id());
+        match self.create().and_then(|()| fs::write(&self.path, text)) {
             Ok(()) => self.is_written.set(true),
             Err(error) => warn!(%error, "Failed to write PID file {}", self.path.display()),
+        }
+    }
+
+    /// Creates the file unless it exists. It is not private, because monitors read it as other users.
+    fn create(&self) -> io::Result<()> {
+        match File::create_new(&self.path) {
+            Ok(file) => {
+                if let Err(error) = make_public(&file) {
+                    warn!(%error, "Failed to set the mode of PID file {}", self.path.display());
+                }
+                Ok(())
+            }
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+            Err(error) => Err(error),
         }
     }
 }

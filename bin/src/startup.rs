@@ -12,7 +12,7 @@ use almandine_catalog::params::{Params, ValkeyVersion};
 use almandine_engine::commands::table;
 use almandine_engine::node::database_settings;
 use almandine_engine::process::open_files;
-use almandine_platform::fs::share_volume;
+use almandine_platform::fs::{is_exposed, share_volume};
 use almandine_platform::process;
 use almandine_resources::memory;
 use almandine_storage::keyspace::tier::{Size, Tier};
@@ -103,6 +103,25 @@ fn tier_size(params: &Params, tier_dir: &Path) -> Size {
         .filter_map(|file| file.metadata().ok());
     Size::Default {
         own_files: sizes.map(|metadata| metadata.len()).sum(),
+    }
+}
+
+/// Warns of existing files that let the users of the host bypass the password. They keep their mode, which may be intended.
+pub(crate) fn warn_of_exposed_files(params: &Params, users: &AclSnapshot) {
+    let store = Path::new(&params.cluster_config_file).with_extension("db");
+    let paths = [
+        Path::new(&params.dbfilename),
+        Path::new(&params.appenddirname),
+        &store,
+    ];
+    if !users.allows_anonymous()
+        && let Some(path) = paths.into_iter().find(|it| is_exposed(it))
+    {
+        warn!(
+            file = %path.display(),
+            dir = params.dir,
+            "Every user of this host can read the data files; restrict them with chmod -R go="
+        );
     }
 }
 

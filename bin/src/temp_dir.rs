@@ -2,9 +2,7 @@
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
-use std::{env, process};
-
-use almandine_platform::fs::create_private_dir;
+use std::{env, fs, process};
 
 /// Creates an empty directory that only this user can read. The caller removes it.
 pub(crate) fn create_temp_dir(subcommand: &str) -> Result<PathBuf, String> {
@@ -12,7 +10,7 @@ pub(crate) fn create_temp_dir(subcommand: &str) -> Result<PathBuf, String> {
     loop {
         let name = format!("almandine-{subcommand}-{}-{number}", process::id());
         let dir = env::temp_dir().join(name);
-        match create_private_dir(&dir) {
+        match fs::create_dir(&dir) {
             Ok(()) => return Ok(dir),
             // An earlier process with the same PID has left it behind.
             Err(error) if error.kind() == ErrorKind::AlreadyExists => number += 1,

@@ -16,6 +16,7 @@ use std::{env, iter, process};
 use almandine_acl::AclSnapshot;
 use almandine_catalog::params::layers::Layers;
 use almandine_catalog::params::{Params, TABLE};
+use almandine_platform::fs::restore_umask;
 use almandine_platform::process::argument_from_bytes;
 
 use crate::aliases::{self, Alias};
@@ -147,6 +148,8 @@ pub(crate) fn warnings(params: &Params, users: &AclSnapshot) -> Vec<String> {
 /// Prints a line `KIND PATH` for each path that a server with `args` would use, so that the entry point changes the
 /// owner of no other. Prints nothing if `args` start no server, because the real run reports why.
 pub(crate) fn print_paths(mut args: Vec<OsString>) -> ExitCode {
+    // This runs as root, and may create the directories above `dir`, which the server's user must be able to enter.
+    restore_umask();
     extend_arguments(&mut args);
     let Ok(config) = cli::parse(args.iter().cloned()) else {
         return ExitCode::SUCCESS;

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
@@ -177,7 +177,7 @@ impl AuditFile {
     fn open(params: &Params) -> io::Result<AuditFile> {
         let path = std::path::absolute(&params.audit_log)?;
         Ok(AuditFile {
-            file: open_to_append(&path)?,
+            file: output::open(&path)?,
             path,
             max_size: params.audit_log_max_size,
             unsynced_since: None,
@@ -194,7 +194,7 @@ impl AuditFile {
         }
         if id_at(&self.path).ok() != Some(id_of(&self.file)?) {
             self.sync_if_older(Duration::ZERO);
-            self.file = open_to_append(&self.path)?;
+            self.file = output::reopen(&self.path, &self.file)?;
         }
         let before = self.file.metadata()?;
         if !before.is_file() {
@@ -222,8 +222,4 @@ impl AuditFile {
             warn!(%error, "Cannot fsync the audit log");
         }
     }
-}
-
-fn open_to_append(path: &Path) -> io::Result<File> {
-    output::open(path, 0o640)
 }

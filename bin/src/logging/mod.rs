@@ -139,20 +139,20 @@ fn filter(level: LogLevel) -> Targets {
 impl LogFile {
     fn open(path: &Path) -> io::Result<Self> {
         let path = std::path::absolute(path)?;
-        let open = Mutex::new(OpenFile::new(&path)?);
+        let open = Mutex::new(OpenFile::new(output::open(&path)?)?);
         Ok(LogFile { path, open })
     }
 
     fn reopen(&self) -> io::Result<()> {
-        let open = OpenFile::new(&self.path)?;
-        *self.lock() = open;
+        let mut open = self.lock();
+        *open = OpenFile::new(output::reopen(&self.path, &open.file)?)?;
         Ok(())
     }
 
     fn write(&self, line: &[u8]) -> io::Result<usize> {
         let mut open = self.lock();
         if id_at(&self.path).ok() != Some(open.id) {
-            match OpenFile::new(&self.path) {
+            match output::reopen(&self.path, &open.file).and_then(OpenFile::new) {
                 Ok(new) => *open = new,
                 // Keep writing to the old file. Report on stderr, because the logger cannot be re-entered.
                 Err(error) if !std::mem::replace(&mut open.reopen_failed, true) => {
@@ -174,8 +174,7 @@ impl LogFile {
 }
 
 impl OpenFile {
-    fn new(path: &Path) -> io::Result<Self> {
-        let file = output::open(path, 0o666)?;
+    fn new(file: File) -> io::Result<Self> {
         Ok(OpenFile {
             id: id_of(&file)?,
             file,

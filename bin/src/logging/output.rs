@@ -5,14 +5,23 @@ use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use almandine_platform::fs::{inherited_output, options_with_mode};
+use almandine_platform::fs::{FileAccess, inherited_output};
 
 const RETRY: Duration = Duration::from_millis(1);
 
-/// Opens `path` for appending. A new file gets `mode`.
-pub(super) fn open(path: &Path, mode: u32) -> io::Result<File> {
-    inherited_output(path)
-        .unwrap_or_else(|| options_with_mode(mode).create(true).append(true).open(path))
+/// Opens `path` for appending.
+pub(super) fn open(path: &Path) -> io::Result<File> {
+    inherited_output(path).unwrap_or_else(|| File::options().create(true).append(true).open(path))
+}
+
+/// Opens `path` after a rotation. A new file gets the permissions of the `rotated` one, so a log shipper can still read it.
+pub(super) fn reopen(path: &Path, rotated: &File) -> io::Result<File> {
+    let is_new = !path.try_exists()?;
+    let file = open(path)?;
+    if is_new && let Some(access) = FileAccess::of(&rotated.metadata()?) {
+        access.writable().apply(path)?;
+    }
+    Ok(file)
 }
 
 /// Writes all bytes. It also waits for a descriptor that the parent has made non-blocking, so that no line is torn.

@@ -116,7 +116,8 @@ pub(crate) fn specific_warning(text: &str) -> String {
 }
 
 /// Warnings that depend on the host, and so say nothing about the behaviour under test.
-const HOST_WARNINGS: [&str; 7] = [
+const HOST_WARNINGS: [&str; 8] = [
+    "Every user of this host can read the data files",
     "at its container's memory limit",
     "maxclients has been reduced",
     "this kernel wakes sleeping threads",

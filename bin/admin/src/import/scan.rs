@@ -5,7 +5,6 @@ use std::hash::{BuildHasher, RandomState};
 use std::io::{self, BufRead, BufReader, BufWriter, Seek};
 use std::path::Path;
 
-use almandine_platform::fs::options_with_mode;
 use anyhow::{Context, Result, ensure};
 
 use super::reader::{Bytes, Product, Reader, scan_page};
@@ -150,7 +149,7 @@ fn unnamed_file(dir: &Path) -> io::Result<File> {
         "almandine-keys-{:x}",
         RandomState::new().hash_one(0)
     ));
-    let file = options_with_mode(0o600)
+    let file = File::options()
         .read(true)
         .write(true)
         .create_new(true)

@@ -143,6 +143,7 @@ impl Persistence {
         let dir = Path::new(&params.backupdirname);
         let path = manifest_path(dir, &params);
         let file = RealDisk.create(&path)?;
+        RealDisk.copy_access(&manifest_path(from, &params), &path)?;
         file.write_all((manifest.to_text() + &slots.to_comments()).as_bytes())?;
         file.sync()?;
         RealDisk.open_dir(dir)?.sync_entries()?;

@@ -1,5 +1,8 @@
 //! Files and directories.
 
+#[cfg_attr(unix, path = "access_unix.rs")]
+#[cfg_attr(windows, path = "access_windows.rs")]
+mod access;
 #[cfg_attr(unix, path = "unix.rs")]
 #[cfg_attr(windows, path = "windows.rs")]
 mod system;
@@ -9,6 +12,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
+pub use access::*;
 pub use system::*;
 
 use crate::SYSTEM;
@@ -18,6 +22,17 @@ use crate::SYSTEM;
 pub struct FileId {
     volume: u64,
     index: u64,
+}
+
+impl FileAccess {
+    /// Returns the permissions of the regular file at `path`, if there is one.
+    pub fn at(path: &Path) -> io::Result<Option<FileAccess>> {
+        match path.metadata() {
+            Ok(metadata) => Ok(FileAccess::of(&metadata)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
 }
 
 /// The size of a file system, and how much of it this user may still write, in bytes.
@@ -127,7 +142,7 @@ mod tests {
 
     fn in_new_dir(name: &str, test: impl FnOnce(&Path)) {
         let dir = std::env::temp_dir().join(format!("almandine {name} {}", std::process::id()));
-        create_private_dir(&dir).unwrap();
+        fs::create_dir(&dir).unwrap();
         test(&dir);
         fs::remove_dir_all(dir).unwrap();
     }

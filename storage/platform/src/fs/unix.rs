@@ -1,11 +1,11 @@
 //! Files on Linux and macOS.
 
 use std::ffi::CString;
-use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
+use std::fs::{self, File, Metadata, OpenOptions};
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use super::{FileId, VolumeSpace, sync_all, sync_data};
@@ -125,11 +125,6 @@ fn duplicate_output(descriptor: RawFd) -> io::Result<File> {
         check(unsafe { libc::fcntl(duplicate, libc::F_SETFL, status | libc::O_APPEND) } != -1)?;
     }
     Ok(file)
-}
-
-/// Creates a temporary directory that only this user can read.
-pub fn create_private_dir(path: &Path) -> io::Result<()> {
-    DirBuilder::new().mode(0o700).create(path)
 }
 
 pub fn id_of(file: &File) -> io::Result<FileId> {

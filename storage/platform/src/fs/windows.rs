@@ -158,11 +158,6 @@ pub fn options_with_mode(_: u32) -> OpenOptions {
     OpenOptions::new()
 }
 
-/// Each user's temporary directory is private already.
-pub fn create_private_dir(path: &Path) -> io::Result<()> {
-    fs::create_dir(path)
-}
-
 fn information(file: &File) -> io::Result<BY_HANDLE_FILE_INFORMATION> {
     let mut found = BY_HANDLE_FILE_INFORMATION::default();
     // SAFETY: the handle is open, and `found` is writable for the call.

@@ -31,6 +31,15 @@ pub fn prepare() {
     }
 }
 
+/// Returns the start of the program's name, which the arguments follow in memory.
+pub(super) fn command_line() -> *mut libc::c_char {
+    unsafe extern "C" {
+        static program_invocation_name: *mut libc::c_char;
+    }
+    // SAFETY: the C library sets the variable before `main`, and it does not change afterwards.
+    unsafe { program_invocation_name }
+}
+
 /// Sets whether this process may get transparent huge pages. The kernel zeroes an entire huge page on first touch. On a VM
 /// whose host must first back that memory, this stalls all clients for milliseconds when a table grows or a large
 /// argument arrives.
@@ -114,7 +123,7 @@ impl ThreadTimes {
 /// Stops the calling thread from preempting other threads on wakeup. It waits until the running thread blocks or uses
 /// up its time slice.
 pub fn disable_wakeup_preemption() {
-    if may_set_priorities() {
+    if !is_confined_service() {
         // It only saves CPU time.
         let _ = set_policy(libc::SCHED_BATCH);
     }
@@ -126,7 +135,7 @@ pub fn disable_wakeup_preemption() {
 /// # Errors
 /// Fails if `sched_setattr` does.
 pub fn run_in_background() -> io::Result<()> {
-    if may_set_priorities() {
+    if !is_confined_service() {
         // SAFETY: the attributes are plain data that live until the call returns; 0 is the calling thread.
         let failed = unsafe {
             let attributes = libc::sched_attr {
@@ -152,18 +161,18 @@ pub fn run_in_background() -> io::Result<()> {
 /// # Errors
 /// Fails if `sched_setscheduler` does.
 pub fn run_when_idle() -> io::Result<()> {
-    if may_set_priorities() {
+    if !is_confined_service() {
         set_policy(libc::SCHED_IDLE)?;
     }
     Ok(())
 }
 
-/// Returns whether scheduling system calls are safe to make. The seccomp filter of the packaged systemd units kills a
-/// process that makes one. A process cannot inspect its filter, so any service under seccomp skips the calls.
-fn may_set_priorities() -> bool {
+/// Returns whether the process must avoid the system calls for scheduling and ownership. The seccomp filter of the packaged
+/// systemd units kills a process that makes one. A process cannot inspect its filter, so any service under seccomp counts.
+pub(crate) fn is_confined_service() -> bool {
     let is_service = std::env::var_os("INVOCATION_ID").is_some();
     let status = || fs::read_to_string("/proc/self/status").unwrap_or_default();
-    !(is_service && status().lines().any(|line| line == "Seccomp:\t2"))
+    is_service && status().lines().any(|line| line == "Seccomp:\t2")
 }
 
 fn set_policy(policy: libc::c_int) -> io::Result<()> {

@@ -8,6 +8,16 @@ use super::CpuTime;
 /// macOS needs no adjustment.
 pub fn prepare() {}
 
+pub(super) fn command_line() -> *mut libc::c_char {
+    // SAFETY: the loader sets up the vector before `main`, and it has at least the program's name.
+    unsafe { **libc::_NSGetArgv() }
+}
+
+/// There is no systemd.
+pub(crate) fn is_confined_service() -> bool {
+    false
+}
+
 impl CpuTime {
     pub fn of_thread() -> Option<CpuTime> {
         ThreadClock::of_this_thread()?.times()

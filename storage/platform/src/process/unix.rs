@@ -1,6 +1,6 @@
 //! The process on Linux and macOS.
 
-use std::ffi::OsString;
+use std::ffi::{CStr, OsString};
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::unix::ffi::OsStringExt;
@@ -113,6 +113,25 @@ pub fn set_execution(pid: u32, execution: Execution) -> io::Result<()> {
 /// Builds a command-line argument from pieces of `OsStr::as_encoded_bytes`.
 pub fn argument_from_bytes(bytes: Vec<u8>) -> OsString {
     OsString::from_vec(bytes)
+}
+
+/// Replaces the command line in the process list, and in later results of [`std::env::args_os`]. `shown` has a text of the
+/// same length for the program's name and for each argument. Call it before starting a thread.
+pub fn overwrite_command_line(shown: &[Vec<u8>]) -> io::Result<()> {
+    let mut at = super::system::command_line();
+    for (given, shown) in std::env::args_os().zip(shown) {
+        assert_eq!(given.len(), shown.len(), "an argument keeps its length");
+        // SAFETY: the kernel stores the arguments as adjacent C strings, and more strings follow the last.
+        if unsafe { CStr::from_ptr(at) }.to_bytes() != given.as_encoded_bytes() {
+            return Err(io::Error::other("the program loader has moved them"));
+        }
+        // SAFETY: the string is writable and has this length, and no other thread exists that could read it.
+        unsafe {
+            at.copy_from_nonoverlapping(shown.as_ptr().cast(), shown.len());
+            at = at.add(shown.len() + 1);
+        }
+    }
+    Ok(())
 }
 
 /// Ends the process as an invalid memory access would.

@@ -35,6 +35,11 @@ pub fn prepare() {
     unsafe { timeBeginPeriod(1) };
 }
 
+/// Does nothing, because Windows has no supported way to change the command line of a process.
+pub fn overwrite_command_line(_: &[Vec<u8>]) -> io::Result<()> {
+    Ok(())
+}
+
 fn duration(time: FILETIME) -> Duration {
     Duration::from_micros(
         (u64::from(time.dwHighDateTime) << 32 | u64::from(time.dwLowDateTime)) / 10,

@@ -182,6 +182,10 @@ impl Disk for CrashDisk {
         Ok(())
     }
 
+    fn copy_access(&self, _: &Path, _: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut state = self.lock();
         state.find(path)?;

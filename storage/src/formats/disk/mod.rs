@@ -13,7 +13,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::path::Path;
 
-use almandine_platform::fs::{options_with_mode, rename, sync_all};
+use almandine_platform::fs::{FileAccess, options_with_mode, rename, sync_all};
 
 pub use crash::CrashDisk;
 pub use real::RealDisk;
@@ -47,11 +47,25 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
     RealDisk.open_dir(parent(path))?.sync_entries()
 }
 
-/// Atomically and durably replaces the contents of a file with `parts`. A new file gets `mode`, subject to the umask.
+/// Atomically and durably replaces the contents of a file with `parts`. The file keeps its permissions; a new one gets
+/// `mode`, subject to the umask.
 ///
 /// # Errors
 /// Returns the first I/O error. The old file is intact unless the rename succeeded.
 pub fn replace_file(path: &Path, parts: &[&[u8]], mode: u32) -> io::Result<()> {
+    replace(path, parts, mode, FileAccess::at(path)?)
+}
+
+/// Like [`replace_file`], for contents that add a secret: a file that every user can read becomes private.
+///
+/// # Errors
+/// See [`replace_file`].
+pub fn replace_file_with_secret(path: &Path, parts: &[&[u8]]) -> io::Result<()> {
+    let access = FileAccess::at(path)?.map(FileAccess::for_secrets);
+    replace(path, parts, 0o600, access)
+}
+
+fn replace(path: &Path, parts: &[&[u8]], mode: u32, access: Option<FileAccess>) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     // Several nodes may share one configuration or ACL file.
     temporary.push(format!(".{}.tmp", std::process::id()));
@@ -59,8 +73,8 @@ pub fn replace_file(path: &Path, parts: &[&[u8]], mode: u32) -> io::Result<()> {
         let mut options = options_with_mode(mode);
         options.write(true).create(true).truncate(true);
         let file = options.open(&temporary)?;
-        if let Ok(old) = fs::metadata(path) {
-            file.set_permissions(old.permissions())?;
+        if let Some(access) = access {
+            access.apply(temporary.as_ref())?;
         }
         parts.iter().try_for_each(|part| file.write_all(part))?;
         sync_all(&file)?;
@@ -97,8 +111,10 @@ pub trait Disk: Debug + Clone {
     fn truncate(&self, path: &Path, length: u64) -> io::Result<()>;
     /// Fsyncs a file that need not be writable.
     fn sync_file(&self, path: &Path) -> io::Result<()>;
-    /// Renames a file, replacing the destination.
+    /// Renames a file. If it replaces the destination, it takes over its permissions.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+    /// Gives other users the access to `path` that they have to `model`, if that exists.
+    fn copy_access(&self, model: &Path, path: &Path) -> io::Result<()>;
     fn remove(&self, path: &Path) -> io::Result<()>;
     fn exists(&self, path: &Path) -> bool;
     /// Creates a directory unless it exists.

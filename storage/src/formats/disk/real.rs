@@ -6,7 +6,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Seek, SeekFrom, Write};
 use std::path::Path;
 
-use almandine_platform::fs::{open_dir, rename, sync_all, sync_data, sync_dir, sync_file};
+use almandine_platform::fs::{
+    FileAccess, open_dir, rename, sync_all, sync_data, sync_dir, sync_file,
+};
 
 use super::spare;
 use super::{Disk, DiskDir, DiskFile};
@@ -53,7 +55,15 @@ impl Disk for RealDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        if let Some(access) = FileAccess::at(to)? {
+            access.apply(from)?;
+        }
         rename(from, to)
+    }
+
+    fn copy_access(&self, model: &Path, path: &Path) -> io::Result<()> {
+        // A read-only model must not keep the node from appending after a restart.
+        FileAccess::at(model)?.map_or(Ok(()), |access| access.writable().apply(path))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {

@@ -6,8 +6,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use almandine_platform::fs::{
-    free_space, is_volume_full, open_direct, options_with_mode, punch_hole, read_exact_at,
-    write_all_at,
+    free_space, is_volume_full, open_direct, punch_hole, read_exact_at, write_all_at,
 };
 
 /// Nothing else in the directory is touched.
@@ -41,7 +40,7 @@ impl FileDevice {
     /// Locks `dir`, and replaces the file of an earlier process.
     pub(super) fn create(dir: &Path) -> io::Result<FileDevice> {
         fs::create_dir_all(dir)?;
-        let mut options = options_with_mode(0o600);
+        let mut options = File::options();
         options.read(true).write(true);
         let lock = options.create(true).open(dir.join(LOCK_NAME))?;
         lock.try_lock().map_err(|error| match error {

@@ -194,6 +194,12 @@ impl<D: Disk> AofDir<D> {
         self.sync_dir(&dir)
     }
 
+    /// Gives a new part the manifest's permissions, so that a user that may read the AOF can still do so after a rewrite.
+    fn share_like_manifest(&self, part: &Path) -> Result<(), LogError> {
+        let copied = self.disk.copy_access(&self.manifest_path(), part);
+        copied.map_err(|error| LogError::Io("chmod", part.to_owned(), error))
+    }
+
     /// Opens the directory. Call this before the changes that [`AofDir::sync_dir`] should make durable.
     fn open_dir(&self) -> Result<D::Dir, LogError> {
         let dir = self.disk.open_dir(&self.dir);
@@ -270,6 +276,7 @@ impl<D: Disk> AofDir<D> {
         let path = self.path(&segment.file);
         let file = self.disk.create(&path);
         let file = file.map_err(|error| LogError::Io("create", path.clone(), error))?;
+        self.share_like_manifest(&path)?;
         let written = file.write_all(&preamble);
         written.map_err(|error| LogError::Io("write", path.clone(), error))?;
         // Make the preamble durable.

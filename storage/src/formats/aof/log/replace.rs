@@ -100,6 +100,7 @@ impl<D: Disk> Log<D> {
         let dir = self.aof_dir.open_dir()?;
         let (increment, file) = self.aof_dir.create_increment(&self.manifest, start, "")?;
         let length = increment.preamble;
+        self.aof_dir.share_like_manifest(base)?;
         let renamed = self.aof_dir.disk.rename(base, &path);
         renamed.map_err(|error| LogError::Io("rename", base.to_owned(), error))?;
         // The directory entries must be durable before the manifest refers to them.

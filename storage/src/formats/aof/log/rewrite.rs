@@ -69,6 +69,7 @@ impl<D: Disk> Log<D> {
     fn install_base(&mut self, rewrite: &Rewrite, base: Segment) -> Result<(), LogError> {
         let (temporary, path) = (&rewrite.temporary, self.aof_dir.path(&base.file));
         let dir = self.aof_dir.open_dir()?;
+        self.aof_dir.share_like_manifest(temporary)?;
         let renamed = self.aof_dir.disk.rename(temporary, &path);
         renamed.map_err(|error| LogError::Io("rename", temporary.clone(), error))?;
         for segment in &mut self.manifest.increments {

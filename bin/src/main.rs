@@ -11,6 +11,7 @@
 //!   sentinel_conf.rs  the command line that replaces a sentinel.conf
 //!   aliases.rs    the names redis-server and redis-cli    drop_in/  the conventions of other images
 //!   examples.rs   the examples in the help   temp_dir.rs    temporary directories
+//!   process_list.rs  masks the secrets among the arguments
 //! ```
 
 mod aliases;
@@ -25,6 +26,7 @@ mod logging;
 mod manual;
 mod mistakes;
 mod pid_file;
+mod process_list;
 mod sentinel_conf;
 mod service;
 mod signals;
@@ -62,10 +64,11 @@ const DAEMON_PID_FILE: &str = "/var/run/redis.pid";
 fn main() -> ExitCode {
     almandine_platform::process::prepare();
     almandine_platform::fs::make_new_files_private();
+    let command_line = process_list::take_command_line();
     if Alias::of_process() == Some(Alias::Client) {
-        return almandine_admin::redis_cli();
+        return almandine_admin::redis_cli(&command_line);
     }
-    let mut args: Vec<OsString> = std::env::args_os().skip(1).collect();
+    let mut args: Vec<OsString> = command_line.into_iter().skip(1).collect();
     if args.first().is_some_and(|it| it == drop_in::PATHS_FLAG) {
         return drop_in::print_paths(args.split_off(1));
     }

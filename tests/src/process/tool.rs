@@ -45,7 +45,7 @@ impl BackgroundProcess {
         wait(&mut self.0, TIMEOUT)
     }
 
-    pub(crate) fn pid(&self) -> u32 {
+    pub fn pid(&self) -> u32 {
         self.0.id()
     }
 

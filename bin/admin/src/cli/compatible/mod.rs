@@ -7,6 +7,7 @@ mod link;
 mod pipe;
 mod style;
 
+use std::ffi::OsString;
 use std::io::{self, BufRead, ErrorKind, IsTerminal, Read, Write};
 use std::process::ExitCode;
 use std::{fs, thread};
@@ -23,9 +24,9 @@ use super::{STREAMING, Words, print};
 use crate::client::Connection;
 use crate::output;
 
-/// Acts as redis-cli, with the arguments of this process.
-pub fn redis_cli() -> ExitCode {
-    let matches = match Flags::command().try_get_matches() {
+/// Acts as redis-cli. `command_line` starts with the name of the program.
+pub fn redis_cli(command_line: &[OsString]) -> ExitCode {
+    let matches = match Flags::command().try_get_matches_from(command_line) {
         Ok(matches) => matches,
         Err(error) => {
             return ExitCode::from(u8::from(error.print().is_err() || error.use_stderr()));

@@ -71,7 +71,7 @@ const CLUSTER: Support = Inert("Almandine's Raft-based cluster does not implemen
 const SEARCH_LIMIT: Support =
     Inert("search has fixed limits, and fails instead of truncating a result");
 const ALLOCATOR: Support = Inert("memory compaction paces itself");
-const TITLE: Support = Inert("the process title is never changed");
+const TITLE: Support = Inert("the process list shows the command line, with its secrets masked");
 const NO_CPU_LIST: Support = Inert("threads are not pinned to CPUs; use taskset");
 const NO_RDMA: Support = Inert("RDMA is not supported");
 const NO_PRIORITY: Support = Inert("client priorities are not supported");

@@ -12,15 +12,11 @@ use almandine_catalog::params::layers::Account;
 use almandine_catalog::params::rewrite::{self, AccountLine};
 use almandine_catalog::params::{Params, sha256_hex, text};
 use almandine_protocol::quoting;
-use almandine_storage::formats::disk::replace_file;
 
 use super::rules::{join_selectors, redact_passwords};
 use super::selector::RuleFormat;
 use super::snapshot::{AclSnapshot, ChangeError};
 use super::{DEFAULT_USER, Defaults, RuleError};
-
-/// Mode of a newly created ACL file, which contains password hashes.
-const FILE_MODE: u32 = 0o600;
 
 /// Loads the users at startup. Also returns a warning for the operator, if any.
 ///
@@ -360,7 +356,7 @@ pub fn save(params: &Params, acl: &AclSnapshot) -> io::Result<()> {
     if fs::metadata(&path).is_ok_and(|file| file.permissions().readonly()) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
-    replace_file(&path, &[&Vec::from_iter(lines)], FILE_MODE)
+    rewrite::save(&path, &Vec::from_iter(lines))
 }
 
 /// Rewrites the config file, including the users unless `aclfile` is set.

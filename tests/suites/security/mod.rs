@@ -10,6 +10,7 @@ mod https;
 mod issuer;
 mod leaks;
 mod outputs;
+mod private_files;
 mod process_list;
 mod token_clients;
 mod token_issuers;

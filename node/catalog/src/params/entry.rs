@@ -224,6 +224,8 @@ macro_rules! parameters {
             )*)*
             /// The parameters whose default in this process is not the table's. CONFIG REWRITE always writes them.
             pub changed_defaults: Vec<&'static str>,
+            /// The secrets that environment variables have set. CONFIG REWRITE does not copy them.
+            pub environment_secrets: Vec<(&'static str, $crate::params::PasswordHash)>,
             /// The parameters that keep their value when `tls-port` becomes the only data port.
             pub explicit_tls: $crate::params::tls_only::ExplicitTls,
         }
@@ -233,6 +235,7 @@ macro_rules! parameters {
                 Params {
                     $($($field: $crate::params::entry::default_of(&$kind, $default),)*)*
                     changed_defaults: Vec::new(),
+                    environment_secrets: Vec::new(),
                     explicit_tls: Default::default(),
                 }
             }

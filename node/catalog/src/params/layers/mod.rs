@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::params::conf::{self, ConfError, Directive, Location};
 use crate::params::directives::{self, AccountKind, DirectiveKind};
 use crate::params::modules::ModuleLine;
-use crate::params::{ParamError, Params, Support, TABLE};
+use crate::params::{ParamError, Params, PasswordHash, Support, TABLE};
 use crate::{CommandNames, Renames};
 
 /// Prefix of configuration environment variables, as in `ALMANDINE_MAXMEMORY_POLICY`.
@@ -180,6 +180,13 @@ impl Layers {
                 words.push(b"");
             }
             self.set(&name, &words).map_err(env_error)?;
+            if let Some((param, _)) = Params::find(name.as_bytes())
+                && param.is_secret
+                && !param.is_default(&self.params)
+            {
+                let secret = (param.name, PasswordHash::of(&param.get(&self.params)));
+                self.params.environment_secrets.push(secret);
+            }
         }
         Ok(())
     }

@@ -70,7 +70,7 @@ impl Handler<Save> for IncidentFileActor {
             return;
         }
         let (text, path) = (self.node.incidents.encode().join("\n"), self.path.clone());
-        let write = spawn_blocking(move || replace_file(&path, &[text.as_bytes(), b"\n"], 0o644));
+        let write = spawn_blocking(move || replace_file(&path, &[text.as_bytes(), b"\n"]));
         let report = async {
             if let Err(error) = write.await.map_err(io::Error::other).flatten() {
                 warn!(%error, "Cannot store the history of incidents; trying again with the next one");

@@ -60,7 +60,7 @@ impl Checkpoint {
     }
 
     pub(super) fn save(&self) -> Result<()> {
-        replace_file(&self.path, &[&serde_json::to_vec(self)?], 0o666)
+        replace_file(&self.path, &[&serde_json::to_vec(self)?])
             .with_context(|| format!("cannot write the checkpoint {}", self.path.display()))
     }
 

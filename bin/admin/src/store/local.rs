@@ -4,13 +4,11 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
-use almandine_platform::fs::{options_with_mode, sync_all};
+use almandine_platform::fs::sync_all;
 use almandine_storage::formats::disk::{replace_file, sync_parent};
 use anyhow::Result;
 
 use super::{FileInfo, Listing, Sink, Store, is_between};
-
-const FILE_MODE: u32 = 0o600;
 
 pub(super) struct Local;
 
@@ -82,10 +80,7 @@ impl Store for Local {
     }
 
     fn create(&self, path: &Path, _: u64) -> Result<Box<dyn Sink>> {
-        let file = options_with_mode(FILE_MODE)
-            .write(true)
-            .create_new(true)
-            .open(path)?;
+        let file = fs::File::create_new(path)?;
         Ok(Box::new(NewFile {
             file,
             path: path.to_owned(),
@@ -94,7 +89,7 @@ impl Store for Local {
     }
 
     fn put(&self, file: &Path, bytes: &[u8]) -> Result<()> {
-        Ok(replace_file(file, &[bytes], FILE_MODE)?)
+        Ok(replace_file(file, &[bytes])?)
     }
 
     fn delete(&self, dir: &Path, names: &[&str]) -> Result<()> {

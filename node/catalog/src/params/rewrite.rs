@@ -85,7 +85,7 @@ pub fn save(path: &Path, text: &[u8]) -> io::Result<()> {
     if adds_secret(&read_if_exists(path)?, text) {
         replace_file_with_secret(path, &[text])
     } else {
-        replace_file(path, &[text], 0o600)
+        replace_file(path, &[text])
     }
 }
 

@@ -28,7 +28,7 @@ pub(crate) fn store(params: &Params) -> io::Result<()> {
     for param in PARAMETERS.into_iter().filter_map(find) {
         text.extend([param.name.as_bytes(), b" ", &param.get(params), b"\n"].concat());
     }
-    replace_file(&path(params), &[&text], 0o666)
+    replace_file(&path(params), &[&text])
 }
 
 /// Applies the stored settings to `params`.

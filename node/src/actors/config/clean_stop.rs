@@ -69,7 +69,7 @@ impl CleanStop {
             FinalFile::Snapshot { fingerprint } => fingerprint,
         };
         let line = format!("{node} {} {file} {}\n", start + 1, self.limit);
-        replace_file(&path(params), &[line.as_bytes()], 0o666)
+        replace_file(&path(params), &[line.as_bytes()])
     }
 
     /// Removes the record durably. The node must do this before it takes a write, or a crash would pass for a clean stop.

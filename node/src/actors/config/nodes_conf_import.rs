@@ -29,7 +29,7 @@ pub(super) fn import(path: &Path) -> Result<Option<NodesConf>, String> {
     match found {
         Some((conf, text)) => {
             let backup = with_suffix(path, BACKUP_SUFFIX);
-            replace_file(&backup, &[text.as_bytes()], 0o666)
+            replace_file(&backup, &[text.as_bytes()])
                 .map_err(|error| format!("{}: {error}", backup.display()))?;
             info!(node = %conf.myself, nodes = conf.nodes.len(), "Importing the cluster from nodes.conf");
             Ok(Some(conf))

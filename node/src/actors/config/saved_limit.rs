@@ -45,7 +45,7 @@ impl SavedLimit {
         if self.inherited == 0 {
             return state_files::remove(&path(params));
         }
-        replace_file(&path(params), &[format!("{self}\n").as_bytes()], 0o666)
+        replace_file(&path(params), &[format!("{self}\n").as_bytes()])
     }
 
     /// Gives the limit to a restarted node, unless an operator has changed its `maxmemory`.

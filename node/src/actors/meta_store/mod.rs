@@ -142,7 +142,7 @@ impl Handler<Export> for MetaStoreActor {
     fn handle(&mut self, Export { path, text, stamp }: Export, _: &mut Context<Self>) {
         // The export must not be ahead of the metadata store.
         self.write_pending();
-        let stamp = match replace_file(&path, &[text.as_bytes()], 0o666) {
+        let stamp = match replace_file(&path, &[text.as_bytes()]) {
             Ok(()) => Some(stamp),
             Err(error) => {
                 warn!(%error, path = %path.display(), "Cannot write cluster-config-file");

@@ -24,7 +24,7 @@ pub(super) fn save(node: &Node) -> io::Result<()> {
     }
     journal.read(start, length, &mut bytes);
     let header = format!("{} {start} {}\n", journal.history().id(), bytes.len());
-    replace_file(path(node).as_ref(), &[header.as_bytes(), &bytes], 0o666)
+    replace_file(path(node).as_ref(), &[header.as_bytes(), &bytes])
 }
 
 /// Refills the backlog if the file belongs to the snapshot that was loaded, and removes the file.

@@ -96,7 +96,7 @@ impl Source {
 
     pub(super) fn store(&self, text: &[u8]) {
         if let Source::Discovery { copy, .. } = self
-            && let Err(error) = replace_file(copy, &[text], 0o644)
+            && let Err(error) = replace_file(copy, &[text])
         {
             warn!(%error, "Cannot store the keys of the token issuer; after a restart, tokens will need the issuer");
         }

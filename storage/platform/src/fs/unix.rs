@@ -76,13 +76,6 @@ pub fn write_all_at(file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
     file.write_all_at(bytes, offset)
 }
 
-/// Returns options that create a file with `mode`, subject to the umask.
-pub fn options_with_mode(mode: u32) -> OpenOptions {
-    let mut options = OpenOptions::new();
-    options.mode(mode);
-    options
-}
-
 /// Duplicates the inherited descriptor that a path such as `/dev/stdout` names. Returns `None` for any other path.
 ///
 /// Linux would open the descriptor's file again, which fails for a socket and for a pipe of another user.

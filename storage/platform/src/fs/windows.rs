@@ -153,11 +153,6 @@ pub fn write_all_at(file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Files have no mode; they inherit the ACL of their directory.
-pub fn options_with_mode(_: u32) -> OpenOptions {
-    OpenOptions::new()
-}
-
 fn information(file: &File) -> io::Result<BY_HANDLE_FILE_INFORMATION> {
     let mut found = BY_HANDLE_FILE_INFORMATION::default();
     // SAFETY: the handle is open, and `found` is writable for the call.

@@ -13,7 +13,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::path::Path;
 
-use almandine_platform::fs::{FileAccess, options_with_mode, rename, sync_all};
+use almandine_platform::fs::{FileAccess, rename, sync_all};
 
 pub use crash::CrashDisk;
 pub use real::RealDisk;
@@ -47,13 +47,12 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
     RealDisk.open_dir(parent(path))?.sync_entries()
 }
 
-/// Atomically and durably replaces the contents of a file with `parts`. The file keeps its permissions; a new one gets
-/// `mode`, subject to the umask.
+/// Atomically and durably replaces the contents of a file with `parts`. The file keeps its permissions.
 ///
 /// # Errors
 /// Returns the first I/O error. The old file is intact unless the rename succeeded.
-pub fn replace_file(path: &Path, parts: &[&[u8]], mode: u32) -> io::Result<()> {
-    replace(path, parts, mode, FileAccess::at(path)?)
+pub fn replace_file(path: &Path, parts: &[&[u8]]) -> io::Result<()> {
+    replace(path, parts, FileAccess::at(path)?)
 }
 
 /// Like [`replace_file`], for contents that add a secret: a file that every user can read becomes private.
@@ -62,17 +61,15 @@ pub fn replace_file(path: &Path, parts: &[&[u8]], mode: u32) -> io::Result<()> {
 /// See [`replace_file`].
 pub fn replace_file_with_secret(path: &Path, parts: &[&[u8]]) -> io::Result<()> {
     let access = FileAccess::at(path)?.map(FileAccess::for_secrets);
-    replace(path, parts, 0o600, access)
+    replace(path, parts, access)
 }
 
-fn replace(path: &Path, parts: &[&[u8]], mode: u32, access: Option<FileAccess>) -> io::Result<()> {
+fn replace(path: &Path, parts: &[&[u8]], access: Option<FileAccess>) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     // Several nodes may share one configuration or ACL file.
     temporary.push(format!(".{}.tmp", std::process::id()));
     let write = || {
-        let mut options = options_with_mode(mode);
-        options.write(true).create(true).truncate(true);
-        let file = options.open(&temporary)?;
+        let file = fs::File::create(&temporary)?;
         if let Some(access) = access {
             access.apply(temporary.as_ref())?;
         }

@@ -332,8 +332,8 @@ fn bit_rot_yields_error_or_earlier_state() {
 fn export_replaces_file() {
     let temp = TempDir::new();
     let path = temp.0.join("nodes.conf");
-    crate::formats::disk::replace_file(&path, &[b"one\n"], 0o666).unwrap();
-    crate::formats::disk::replace_file(&path, &[b"two\n"], 0o666).unwrap();
+    crate::formats::disk::replace_file(&path, &[b"one\n"]).unwrap();
+    crate::formats::disk::replace_file(&path, &[b"two\n"]).unwrap();
     assert_eq!(fs::read_to_string(&path).unwrap(), "two\n");
     assert_eq!(fs::read_dir(&temp.0).unwrap().count(), 1);
 }

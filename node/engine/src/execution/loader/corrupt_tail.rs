@@ -72,6 +72,6 @@ fn save_tail(path: &Path, offset: u64, now_ms: i64) -> io::Result<PathBuf> {
     file.read_to_end(&mut tail)?;
     let name = path.file_name().unwrap_or_default().display();
     let saved = parent(parent(path)).join(format!("corrupt-{name}-{offset}-{now_ms}.tail"));
-    replace_file(&saved, &[&tail], 0o666)?;
+    replace_file(&saved, &[&tail])?;
     Ok(saved)
 }

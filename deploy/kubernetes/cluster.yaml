@@ -86,7 +86,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "c3e980405bf64ba3e75f0d6d5bd4274ab0527c4bee9ec4dc4dc1d614334221a6"
+    almandine/pod-checksum: "ed094b66fe5d6362222adeba9604ed788480408ff7e70eb7a4ecf49054a6ff90"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6
@@ -121,7 +121,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine-cluster}
       containers:
         - name: almandine
-          image: "almandine:0.10.0"
+          image: "almandine:0.11.0"
           imagePullPolicy: IfNotPresent
           args:
             - --ack-mode

@@ -87,7 +87,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "64db031b4752ca788d94bfcbf40c69d1a57d4598628ba7c88c117cdacda35055"
+    almandine/pod-checksum: "84c1a20697097d6de8469987907b957f981b874669f15aa10bfce486cea621ea"
 spec:
   serviceName: almandine-nodes
   replicas: 3
@@ -122,7 +122,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine}
       containers:
         - name: almandine
-          image: "almandine:0.10.0"
+          image: "almandine:0.11.0"
           imagePullPolicy: IfNotPresent
           args:
             - --ack-mode

@@ -42,6 +42,7 @@ pub fn build_node(
     seed: u64,
     membership: Option<&Membership>,
 ) -> Node {
+    let configured_users = Arc::new(users.definitions());
     if let Some(membership) = membership {
         settings::apply_at_startup(membership.settings(), &mut params, &mut users);
     }
@@ -54,6 +55,11 @@ pub fn build_node(
         Some((cluster_view, is_new)) => node.in_cluster(cluster_view, is_new),
         None => node,
     };
+    if let Some(cluster) = &node.cluster {
+        cluster
+            .settings
+            .update(|it| it.configured_users = Some(configured_users));
+    }
     node.with_users(users)
 }
 

@@ -224,6 +224,11 @@ fn clusters_with_a_whole_database_resume() {
 }
 
 #[test]
+fn members_recognise_each_other_by_their_stored_keys() {
+    open_all("protected");
+}
+
+#[test]
 fn clusters_with_an_index_and_the_newer_types_resume() {
     open_all("indexed");
 }

@@ -132,12 +132,16 @@ pub(crate) fn warnings(params: &Params, users: &AclSnapshot) -> Vec<String> {
     if !is_drop_in_server() || params.protected_mode {
         return Vec::new();
     }
-    let is_bus_open = params.runs_raft() && params.cluster_secret.is_empty() && !params.tls_cluster;
+    let is_bus_open = params.runs_raft()
+        && params.cluster_secret.is_empty()
+        && !params.tls_cluster
+        && users.member_passwords(params).is_none();
     let risks = [
         users
             .allows_anonymous()
             .then_some("other hosts can connect without a password; set requirepass"),
-        is_bus_open.then_some("other hosts can join the cluster bus; set cluster-secret"),
+        is_bus_open
+            .then_some("other hosts can join the cluster bus; set requirepass or cluster-secret"),
     ];
     let risks = risks.into_iter().flatten();
     risks

@@ -158,7 +158,7 @@ fn still_forming(facts: &Facts) -> Option<Finding> {
         let missing = count(missing as u64, "more node");
         format!("the new cluster is waiting for {missing}")
     };
-    let remedy = "Start the missing nodes. If they are running, run `almandine status` on one, compare their cluster-seeds and cluster-secret, and check the bus ports.";
+    let remedy = "Start the missing nodes. If they are running, run `almandine status` on one, compare their cluster-seeds, cluster-secret and password, and check the bus ports.";
     Some(Finding::new(Health::Unavailable, text, remedy))
 }
 

@@ -119,10 +119,10 @@ impl DefectKind {
     pub fn remedy(self) -> &'static str {
         match self {
             DefectKind::Replication => {
-                "Check the announced address, the firewall and the certificates. Nodes without a cluster-secret also need masterauth."
+                "Check the announced address, the firewall and the certificates, and compare cluster-secret or, without one, the password."
             }
             DefectKind::Bus => {
-                "Check the firewall for the bus ports, and compare cluster-secret and the certificates."
+                "Check the firewall for the bus ports, and compare cluster-secret, the password and the certificates."
             }
             DefectKind::Directory => {
                 "Check that the directory is mounted, give it to the node's user with chown, or free space on its volume."

@@ -84,6 +84,8 @@ features! {
     Regions: 18, true;
     /// The whole databases of a cluster that is restored from its files.
     RestoredKinds: 18, true;
+    /// The public keys of members, and the handshake of a bus that a password protects.
+    MemberKeys: 19, true;
 }
 
 impl ClusterVersion {

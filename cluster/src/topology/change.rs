@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::ClientAddress;
 use super::{
     Address, CopiesUpdate, DatabaseChange, EmptyShardPolicy, ExternalPrimary, GoalChange, InSync,
-    MigrationChange, Role, SettingsUpdate, Shard, SiteChange, Topology,
+    MemberKey, MigrationChange, Role, SettingsUpdate, Shard, SiteChange, Topology,
 };
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
@@ -106,6 +106,11 @@ pub enum Change {
     Database(DatabaseChange),
     /// Lets voters grant leases of up to this length, unless the limit is already higher.
     RaiseLeaseLimit { limit_ms: u64 },
+    /// Registers or withdraws a member's public key.
+    SetMemberKey {
+        node: NodeId,
+        key: Option<MemberKey>,
+    },
 }
 
 impl Change {
@@ -123,6 +128,7 @@ impl Change {
             Change::Database(DatabaseChange::Restore(_)) => Feature::RestoredKinds.version(),
             Change::Database(_) => Feature::Databases.version(),
             Change::RaiseLeaseLimit { .. } => Feature::Regions.version(),
+            Change::SetMemberKey { .. } => Feature::MemberKeys.version(),
             _ => ClusterVersion::BASE,
         }
     }
@@ -198,6 +204,10 @@ impl Topology {
             Change::Database(change) => change.apply_to(self),
             Change::RaiseLeaseLimit { limit_ms } => {
                 self.raise_lease_limit(*limit_ms);
+                Ok(())
+            }
+            Change::SetMemberKey { node, key } => {
+                self.set_member_key(*node, *key);
                 Ok(())
             }
             Change::AddSlots { node, slots } => self.add_slots(*node, slots),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Databases, Layout, Managed, Member, RaftId, Shard, Site, Topology};
+use super::{Databases, Layout, Managed, Member, MemberKey, RaftId, Shard, Site, Topology};
 use crate::id::{ClusterId, NodeId, ShardId};
 
 /// The fields of a [`Topology`], not checked yet.
@@ -28,15 +28,20 @@ pub(super) struct SerializedTopology {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     databases: Option<Databases>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    lease_limit_ms: Option<u64>,
+    lease_limit_ms: Option<Option<u64>>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    member_keys: BTreeMap<NodeId, MemberKey>,
 }
 
 impl From<Topology> for SerializedTopology {
     fn from(topology: Topology) -> SerializedTopology {
+        let member_keys = topology.managed.member_keys.clone();
         let mut managed = Some(topology.managed).filter(|it| *it != Managed::default());
         let site = managed.as_mut().and_then(|managed| managed.site.take());
         let databases = managed.as_ref().map(|managed| managed.databases.clone());
         let lease_limit_ms = managed.as_ref().and_then(|managed| managed.lease_limit_ms);
+        let lease_limit_ms =
+            Some(lease_limit_ms).filter(|it| it.is_some() || !member_keys.is_empty());
         let databases =
             databases.filter(|it| *it != Databases::default() || lease_limit_ms.is_some());
         SerializedTopology {
@@ -50,6 +55,7 @@ impl From<Topology> for SerializedTopology {
             site: Some(site).filter(|it| it.is_some() || databases.is_some()),
             databases,
             lease_limit_ms,
+            member_keys,
             managed,
         }
     }
@@ -62,6 +68,7 @@ impl TryFrom<SerializedTopology> for Topology {
         let mut managed = image.managed.unwrap_or_default();
         managed.site = image.site.flatten();
         managed.databases = image.databases.unwrap_or_default();
+        managed.member_keys = image.member_keys;
         if !managed.databases.is_valid() {
             return Err("a database is out of range".to_owned());
         }
@@ -75,7 +82,7 @@ impl TryFrom<SerializedTopology> for Topology {
             layout: image.layout.flatten(),
             managed,
         };
-        if let Some(limit_ms) = image.lease_limit_ms {
+        if let Some(limit_ms) = image.lease_limit_ms.flatten() {
             topology.raise_lease_limit(limit_ms);
         }
         topology.check()?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClientAddress, Databases, Goal, Migrations, Settings, Site, Topology};
+use super::{ClientAddress, Databases, Goal, MemberKey, Migrations, Settings, Site, Topology};
 use crate::id::NodeId;
 use crate::version::ClusterVersion;
 
@@ -37,6 +37,9 @@ pub(super) struct Managed {
     /// Serialized after `databases`.
     #[serde(skip)]
     pub(super) lease_limit_ms: Option<u64>,
+    /// Serialized after `lease_limit_ms`.
+    #[serde(skip)]
+    pub(super) member_keys: BTreeMap<NodeId, MemberKey>,
 }
 
 impl Managed {

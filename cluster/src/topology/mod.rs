@@ -15,6 +15,7 @@ mod label;
 mod layout;
 mod managed;
 mod member;
+mod member_keys;
 mod migration;
 mod pairing;
 pub mod refusal;
@@ -43,6 +44,7 @@ pub use in_sync::{AckMode, InSync};
 pub use layout::Layout;
 pub(crate) use layout::slot_share;
 pub use member::{Address, Admission, Kind, Member, RaftId};
+pub use member_keys::MemberKey;
 pub use migration::{
     Attempt, Confirmed, Migration, MigrationChange, MigrationPhase, MigrationRequest,
     MigrationSide, Migrations,
@@ -361,6 +363,7 @@ impl Topology {
             shard.remove_from_in_sync(node);
         }
         self.members.remove(&node);
+        self.managed.member_keys.remove(&node);
         if let Some(goal) = &mut self.managed.goal {
             goal.draining.remove(&node);
         }

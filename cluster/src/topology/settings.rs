@@ -105,6 +105,10 @@ impl SettingKind {
         }
     }
 
+    pub fn is_account(self) -> bool {
+        matches!(self, SettingKind::User | SettingKind::Role)
+    }
+
     pub fn is_search(self) -> bool {
         matches!(
             self,

@@ -10,7 +10,7 @@ use almandine_catalog::params::conf::{self, ConfError, Location};
 use almandine_catalog::params::directives::AccountKind;
 use almandine_catalog::params::layers::Account;
 use almandine_catalog::params::rewrite::{self, AccountLine};
-use almandine_catalog::params::{Params, sha256_hex, text};
+use almandine_catalog::params::{Params, PasswordHash, sha256_hex, text};
 use almandine_protocol::quoting;
 
 use super::rules::{join_selectors, redact_passwords};
@@ -158,6 +158,17 @@ pub fn read(params: &Params, commands: &'static CommandIndex) -> Result<AclSnaps
         format!("Error loading ACLs, opening file '{name}': {reason}")
     })?;
     read_text(params, commands, &bytes)
+}
+
+/// Returns whether `aclfile` has a line for the default user.
+pub fn defines_default_user(params: &Params) -> bool {
+    let bytes = conf::read_bytes(Path::new(&params.aclfile)).unwrap_or_default();
+    let is_default = |line: &[u8]| {
+        let words = line.split(u8::is_ascii_whitespace);
+        let words = words.filter(|it| !it.is_empty());
+        words.take(2).eq([b"user".as_slice(), DEFAULT_USER])
+    };
+    text::decoded(&bytes).is_ok_and(|it| text::lines(&it).any(is_default))
 }
 
 /// Returns a hash of the contents of `aclfile`, or `None` if there is none or it cannot be read.
@@ -370,13 +381,7 @@ pub fn rewrite_configuration(
     acl: &AclSnapshot,
     scope: rewrite::RewriteScope,
 ) -> io::Result<()> {
-    let mut params = params.clone();
-    if !matches_requirepass(acl, &params) {
-        // The default user's password no longer matches `requirepass`, so omit that; its `user` line is current.
-        let empty = Params::default();
-        params.requirepass = empty.requirepass;
-        params.requirepass_sha256 = empty.requirepass_sha256;
-    }
+    let params = with_current_passwords(params, acl);
     let uses_aclfile = !params.aclfile.is_empty();
     let lines: Vec<Vec<u8>> = match uses_aclfile {
         true => Vec::new(),
@@ -398,6 +403,30 @@ pub fn rewrite_configuration(
         },
     };
     rewrite::rewrite(path, &params, &accounts, scope)
+}
+
+/// Returns `params` without the passwords that a command has taken from the default user.
+pub fn with_current_passwords(params: &Params, acl: &AclSnapshot) -> Params {
+    let (mut current, empty) = (params.clone(), Params::default());
+    let passwords = acl.user(DEFAULT_USER).map_or(&[][..], |it| it.passwords());
+    if !passwords.contains(&PasswordHash::of(params.requirepass_accepted.as_bytes())) {
+        current.requirepass_accepted = empty.requirepass_accepted;
+    }
+    if !matches_requirepass(acl, params) {
+        current.requirepass = empty.requirepass;
+        current.requirepass_sha256 = empty.requirepass_sha256;
+    }
+    // Without a `user` line in either file, the node would start without a password.
+    if let Some(first) = passwords.first()
+        && current.default_password().is_none()
+        && !params.aclfile.is_empty()
+        && !defines_default_user(params)
+    {
+        let hash = first.to_string();
+        let is_set = current.set("requirepass-sha256", &[hash.as_bytes()]);
+        is_set.expect("a hash is a valid value");
+    }
+    current
 }
 
 /// Quotes the words of `line` for the config file.

@@ -7,6 +7,8 @@
 //!
 //!   login.rs    a connection's auth state         file.rs   users in ACL files and in the config file
 //!   shared.rs   cluster-wide users and roles    absent.rs commands that only other servers have
+//!   member.rs   logins of members                 protection.rs   what members prove without a cluster secret
+//!   definitions.rs   edits of the configured users
 //! ```
 //!
 //! Before any command handler runs, the engine checks the request with this crate. Requests of unrestricted
@@ -21,11 +23,13 @@ mod check;
 mod commands;
 mod databases;
 mod decisions;
+mod definitions;
 pub mod file;
 mod keys;
 mod log;
 mod login;
 pub mod member;
+mod protection;
 mod role;
 mod rules;
 mod selector;
@@ -38,9 +42,11 @@ mod user;
 
 pub use accounts::Accounts;
 pub use check::{Denial, Reason, Request};
+pub use definitions::Definitions;
 pub use keys::Permissions;
 pub use log::{Context, Entry, Event};
 pub use login::{Access, Login};
+pub use protection::{PASSWORDS_MAX, Protection};
 pub use role::Role;
 use rules::join_selectors;
 pub use rules::{Defaults, RuleError};

@@ -1,6 +1,6 @@
 //! How members of a cluster or group log in to each other's data ports, and compare their users.
 //!
-//! A member proves that it knows the cluster secret, so replication does not depend on passwords that an operator may
+//! A member proves what it proves on the bus, so replication does not depend on passwords that an operator may
 //! change. The login allows only the commands of a replication link.
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use almandine_cluster::id::NodeId;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
-use super::{AclSnapshot, Defaults, User};
+use super::{AclSnapshot, Defaults, Protection, User};
 
 /// The name of a member in CLIENT LIST and ACL LOG. No ACL rule applies to it.
 pub const MEMBER_USER: &[u8] = b"(member)";
@@ -44,8 +44,16 @@ pub fn accepted_secret(params: &Params) -> &[u8] {
 }
 
 /// Whether `proof` was made with a secret that this node accepts. A missing secret proves nothing.
-pub fn is_valid(params: &Params, myself: NodeId, challenge: &[u8], proof: &[u8]) -> bool {
-    let secrets = [params.cluster_secret.as_bytes(), accepted_secret(params)].into_iter();
+pub fn is_valid(
+    params: &Params,
+    protection: Option<&Protection>,
+    myself: NodeId,
+    challenge: &[u8],
+    proof: &[u8],
+) -> bool {
+    let derived = protection.into_iter().flat_map(Protection::secrets);
+    let configured = [params.cluster_secret.as_bytes(), accepted_secret(params)];
+    let secrets = derived.map(|it| it.as_slice()).chain(configured);
     secrets.filter(|secret| !secret.is_empty()).any(|secret| {
         proof_mac(secret, myself, challenge)
             .verify_slice(proof)

@@ -152,6 +152,15 @@ impl AclSnapshot {
         }
     }
 
+    /// Keeps the default user's first password, and replaces the others with `requirepass-accepted`.
+    pub fn set_accepted_password(&mut self, params: &Params) {
+        if let Some(user) = self.users.get_mut(DEFAULT_USER)
+            && let Some(&first) = user.passwords().first()
+        {
+            set_passwords(Arc::make_mut(user), Some(first), params);
+        }
+    }
+
     /// Replaces the default user's passwords with those of `params`, or with `nopass`.
     pub fn set_default_password(&mut self, params: &Params) {
         if !self.is_token_only
@@ -268,10 +277,11 @@ impl AclSnapshot {
 }
 
 fn set_password(user: &mut User, params: &Params) {
-    let (password, accepted) = (
-        params.default_password(),
-        params.requirepass_accepted.as_bytes(),
-    );
+    set_passwords(user, params.default_password(), params);
+}
+
+fn set_passwords(user: &mut User, password: Option<PasswordHash>, params: &Params) {
+    let accepted = params.requirepass_accepted.as_bytes();
     let accepted = (password.is_some() && !accepted.is_empty())
         .then(|| format!("#{}", PasswordHash::of(accepted)));
     let rule = match password {

@@ -24,7 +24,7 @@ use self::nodes::{Nodes, Stop};
 /// Brings nodes of the given binary into the state that is captured.
 type Scenario = fn(&Path) -> Nodes;
 
-const SCENARIOS: [(&str, Scenario); 9] = [
+const SCENARIOS: [(&str, Scenario); 10] = [
     ("standalone", standalone),
     ("cluster", cluster),
     ("failover", failover),
@@ -34,6 +34,7 @@ const SCENARIOS: [(&str, Scenario); 9] = [
     ("indexed", indexed),
     ("switched", switched),
     ("databases", databases),
+    ("protected", protected),
 ];
 
 fn main() -> ExitCode {
@@ -137,6 +138,26 @@ fn databases(binary: &Path) -> Nodes {
     nodes.write(0, "b", &[1]);
     nodes.expect("EXISTS {a} {b} = 0");
     nodes.expect("SELECT 3 = OK");
+    nodes
+}
+
+/// Cluster version 19: a group whose bus a password protects. It is opened without that password, so that only the members'
+/// keys can connect them.
+fn protected(binary: &Path) -> Nodes {
+    let args = "--appendonly yes --replication-group golden --cluster-secret= \
+        --user default on nopass ~* +@all -acl --user admin on +@all >golden";
+    let mut nodes = Nodes::start(binary, 2, args);
+    nodes.write(0, "a", &[]);
+    nodes.run(1, &format!("CONFIG SET cluster-seeds {}", nodes::seed(0)));
+    nodes.wait_for_link(1, 0);
+    nodes.wait_for_data(1, "a");
+    for number in 0..2 {
+        nodes.wait_for_text(number, "INFO cluster", "members_with_key:2");
+    }
+    // The commit index on disk lags behind, so a later entry must follow the keys.
+    nodes.run(0, "CLUSTER SETTINGS CONFIG SET maxmemory 1gb");
+    nodes.wait_for_text(1, "INFO cluster", "settings_revision:1");
+    nodes.reopen_with(args.trim_end_matches(" >golden"));
     nodes
 }
 

@@ -98,8 +98,8 @@ impl Nodes {
         let start = |number| {
             let start = ServerBuilder::new(Server::AlmandineAt(binary.to_owned()))
                 .port(u16::try_from(port(number)).expect("a port"))
-                .args(args.split(' '))
                 .args(["--cluster-secret", SECRET])
+                .args(args.split(' '))
                 .args(["--cluster-port", &bus::port(number).to_string()])
                 .args(["--cluster-announce-bus-port"])
                 .args([bus::proxy_port(number).to_string()]);
@@ -205,6 +205,11 @@ impl Nodes {
     pub(crate) fn add_key(&mut self, primary: usize, line: &str) {
         self.run(primary, line);
         self.other_keys += 1;
+    }
+
+    /// Records other arguments than the nodes were started with.
+    pub(crate) fn reopen_with(&mut self, args: &'static str) {
+        self.args = args;
     }
 
     pub(crate) fn remove_last(&mut self) {

@@ -57,9 +57,9 @@ fn a_wrong_secret_and_an_unreachable_seed_are_logged_once() {
 
 #[test]
 fn a_missing_masterauth_is_logged_once() {
-    let mut nodes = group_plan(&[]).start(2);
+    let mut nodes = group_plan(&["--cluster-secret-accepted", "*"]).start(2);
     nodes.wait_for_reply(0, "SET kept 1", &Value::ok());
-    nodes.call_ok(0, "CONFIG SET requirepass secret");
+    nodes.call_ok(0, "CLUSTER SETTINGS LOCAL CONFIG SET requirepass secret");
     nodes.meet(1, 0);
     assert_logged_once(&mut nodes, 1, "check masterauth");
 }

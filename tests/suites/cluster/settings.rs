@@ -57,7 +57,7 @@ fn differences_are_reported_until_the_settings_are_shared() {
     let mut cluster = two_primaries();
     cluster.allow_warning("Cannot apply a cluster-wide setting");
     cluster.call_ok(1, "CONFIG SET hz 20");
-    cluster.call_ok(1, "ACL SETUSER app on >secret");
+    cluster.call_ok(1, "CLUSTER SETTINGS LOCAL ACL SETUSER app on >secret");
     load(&cluster, 1, "FUNCTION LOAD", "local");
     wait_for_diff(&cluster, &["users,libraries,parameters"]);
     assert_eq!(info_number(&cluster, 0, "settings_differing_nodes"), 1);

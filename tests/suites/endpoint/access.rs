@@ -40,9 +40,10 @@ fn a_client_is_disconnected_if_the_next_primary_lacks_its_user() {
     let mut group = Deployment::group(durable(&[]));
     group.nodes.allow_warning("differ");
     let primary = group.primary(0);
-    group
-        .direct(primary)
-        .check("ACL SETUSER local on >secret +@all ~*", "OK");
+    group.direct(primary).check(
+        "CLUSTER SETTINGS LOCAL ACL SETUSER local on >secret +@all ~*",
+        "OK",
+    );
     let mut client = group.connect().after(&["AUTH local secret", "SET a 1"]);
     group.inject(Fault::Switchover, 0);
     client.check_closed();

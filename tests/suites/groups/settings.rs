@@ -85,7 +85,6 @@ fn settings_override_flags_after_a_crash() {
 #[test]
 fn invalid_changes_are_not_stored() {
     let (group, _) = group(1, &["--enable-protected-configs", "yes"]);
-    group.call_ok(0, "ACL SETROLE local +get");
     for (line, reason) in [
         ("CONFIG SET hz 20 maxmemory much", "memory value"),
         ("CONFIG SET databases 1", "immutable"),
@@ -96,7 +95,7 @@ fn invalid_changes_are_not_stored() {
         ("CONFIG SET slave-priority 1", "specific to a node"),
         ("ACL SETUSER", "wrong number"),
         ("ACL SETUSER app +nothing", "Unknown command"),
-        ("ACL SETUSER app role=local", "not cluster-wide"),
+        ("ACL SETUSER app role=missing", "role=missing"),
         ("ACL DELUSER default", "cannot be removed"),
         ("FUNCTION LOAD x", "Missing library metadata"),
         ("FUNCTION DELETE x", "not found"),

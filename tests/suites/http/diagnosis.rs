@@ -169,16 +169,22 @@ fn the_owner_of_the_data_decides_what_each_viewer_sees() {
     call(&mut primary, "SETRANGE private 100000 x");
     stall(&mut subscriber, &mut primary, "stalled");
     log_as_slow(&mut primary, "ECHO argument");
-    call(&mut replica, "ACL SETUSER ops on >secret ~* +@all");
+    call(
+        &mut replica,
+        "CLUSTER SETTINGS LOCAL ACL SETUSER ops on >secret ~* +@all",
+    );
     for client in [&mut replica, &mut primary] {
         call(client, "CONFIG SET masterauth root");
-        call(client, "ACL SETUSER default >root");
+        call(client, "CLUSTER SETTINGS LOCAL ACL SETUSER default >root");
     }
     assert_eq!(get(http, "/diagnosis.json", "").status, 401);
 
     // The viewer with all permissions goes first each time, so that a cache would hold its data.
     let mut as_ops = |rules: &str| {
-        call(&mut primary, &format!("ACL SETUSER ops {rules}"));
+        call(
+            &mut primary,
+            &format!("CLUSTER SETTINGS LOCAL ACL SETUSER ops {rules}"),
+        );
         wait_for_diagnosis(http, ROOT, |it| {
             call(&mut primary, "STRLEN private");
             column(it, "big_keys", "key") == ["private", "app:big"]

@@ -61,7 +61,7 @@ fn an_acl_change_leaves_the_links_of_members_open() {
         list.split(' ').next().map(str::to_owned)
     };
     let before = link();
-    group.call_ok(primary, "ACL SETUSER app on >p");
+    group.call_ok(primary, "CLUSTER SETTINGS LOCAL ACL SETUSER app on >p");
     wait_for_status(group.port(primary), |it| {
         it["summary"].to_string().contains("ACL rules")
     });
@@ -72,7 +72,7 @@ fn an_acl_change_leaves_the_links_of_members_open() {
 fn a_password_that_the_replica_lacks_counts_once_a_client_uses_it() {
     let group = start_group(2, &["--user", "app", "on", ">old", "~*", "+@all"]);
     let primary = with_role(&group, "master")[0];
-    group.call_ok(primary, "ACL SETUSER app >new");
+    group.call_ok(primary, "CLUSTER SETTINGS LOCAL ACL SETUSER app >new");
     let (mut client, port) = (group.client(primary), group.port(primary));
     assert_eq!(text(client.line("AUTH app old")), "OK");
     wait_for_status(port, |it| {
@@ -82,7 +82,7 @@ fn a_password_that_the_replica_lacks_counts_once_a_client_uses_it() {
     wait_for_status(port, |it| {
         it["summary"].to_string().contains("other passwords")
     });
-    group.call_ok(1 - primary, "ACL SETUSER app >new");
+    group.call_ok(1 - primary, "CLUSTER SETTINGS LOCAL ACL SETUSER app >new");
     wait_until_healthy(port, 2);
 }
 

@@ -71,7 +71,7 @@ fn names_the_file_of_quarantined_writes() {
     let mut group = start_group(3, &["--appendonly", "yes"]);
     let (old, replicas) = (primary(&group), with_role(&group, "slave"));
     // Without a cluster secret, the password keeps the replicas from receiving the write.
-    group.call_ok(old, "CONFIG SET requirepass p");
+    group.call_ok(old, "CLUSTER SETTINGS LOCAL CONFIG SET requirepass p");
     let mut client = group.client(old);
     group.allow_warning("authentication failed");
     group.allow_warning("This node has a defect");

@@ -230,7 +230,7 @@ impl Group {
                 self.password = "new";
             }
             Slip::PasswordOnOneNode => {
-                self.change(any, "CONFIG SET requirepass other");
+                self.change(any, "CLUSTER SETTINGS LOCAL CONFIG SET requirepass other");
                 self.password = if any == self.primary {
                     "other"
                 } else {
@@ -239,7 +239,10 @@ impl Group {
             }
             Slip::AclRule => {
                 let rule = ["-set", "-psync", "resetkeys"][any];
-                self.change(replica, &format!("ACL SETUSER default {rule}"));
+                self.change(
+                    replica,
+                    &format!("CLUSTER SETTINGS LOCAL ACL SETUSER default {rule}"),
+                );
             }
             Slip::Secret => self.change(replica, "CONFIG SET cluster-secret other"),
             Slip::ExpiringCertificate | Slip::ServerOnlyCertificate | Slip::ForeignCertificate => {
@@ -450,13 +453,13 @@ fn status_is_not_healthy_right_after_an_acl_rule_has_changed_on_one_node() {
     let group = Group::start(ClusterMode::Group, &mut Rng::new(seed()));
     let status = || group.tool(group.primary, "status").out;
     for node in [1, 0, 2].map(|it| (group.primary + it) % 3) {
-        group.change(node, "ACL SETUSER default -set");
+        group.change(node, "CLUSTER SETTINGS LOCAL ACL SETUSER default -set");
         let first = status();
         assert!(first.starts_with("degraded"), "{first}");
         group.wait("report of the rule", |_| {
             status().find("other passwords or ACL rules")
         });
-        group.change(node, "ACL SETUSER default +@all");
+        group.change(node, "CLUSTER SETTINGS LOCAL ACL SETUSER default +@all");
         group.wait("repair", |_| status().starts_with("healthy").then_some(()));
     }
 }

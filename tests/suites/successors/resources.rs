@@ -25,13 +25,16 @@ fn order(client: &mut Client, words: &[&str]) {
 fn other_users_and_functions_are_refused(relation: Relation) {
     let mut pair = Pair::start(relation, Storage::Memory, &[]);
     let (mut primary, mut successor) = (pair.primary(), pair.successor());
-    let create = ["ACL", "SETUSER", "worker", "on", ">worker", "~*", "+@all"];
-    order(&mut primary, &create);
+    let set_user = |client: &mut Client, rules: &str| {
+        let line = format!("CLUSTER SETTINGS LOCAL ACL SETUSER {rules}");
+        order(client, &Vec::from_iter(line.split(' ')));
+    };
+    set_user(&mut primary, "worker on >worker ~* +@all");
     pair.assert_named_and_refused("1 user(s): worker");
-    order(&mut successor, &create);
-    order(&mut successor, &["ACL", "SETUSER", "app", "-set"]);
+    set_user(&mut successor, "worker on >worker ~* +@all");
+    set_user(&mut successor, "app -set");
     pair.assert_named_and_refused("1 user(s): app");
-    order(&mut successor, &["ACL", "SETUSER", "app", "+@all"]);
+    set_user(&mut successor, "app +@all");
     pair.wait_for_health();
 
     if relation == Relation::Replica {

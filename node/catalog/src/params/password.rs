@@ -35,6 +35,10 @@ impl PasswordHash {
         Some(PasswordHash(hash))
     }
 
+    pub fn as_bytes(&self) -> &[u8; 32] {
+        &self.0
+    }
+
     /// Compares two hashes in constant time.
     pub fn constant_time_eq(&self, other: &PasswordHash) -> bool {
         let pairs = self.0.iter().zip(&other.0);

@@ -37,7 +37,7 @@ pub enum DropReason {
     Queue,
     /// There is no link to the destination.
     NoLink,
-    /// The peer is on another host and no `cluster-secret` is set.
+    /// The peer is on another host and there is no password or `cluster-secret`.
     Protected,
     /// The peer did not use TLS, which is required.
     Plaintext,
@@ -54,7 +54,7 @@ impl DropReason {
         (DropReason::Kind, "unknown frame type"),
         (
             DropReason::Tag,
-            "frame authentication failed; check cluster-secret",
+            "frame authentication failed; check cluster-secret and the password",
         ),
         (DropReason::Replay, "frame is replayed or out of sequence"),
         (
@@ -73,7 +73,7 @@ impl DropReason {
         (DropReason::NoLink, "no link to the destination"),
         (
             DropReason::Protected,
-            "peer is on another host and cluster-secret is not set",
+            "peer is on another host and there is no password or cluster-secret",
         ),
         (DropReason::Plaintext, "peer does not use TLS"),
         (

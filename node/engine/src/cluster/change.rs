@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use almandine_acl::{AclSnapshot, Definitions};
 use almandine_catalog::CommandError;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::machine;
@@ -52,6 +53,31 @@ impl ClusterChange {
             .flat_map(|update| update.entries.keys().cloned())
             .collect()
     }
+}
+
+/// The part of a command that changes only this node, and must not happen unless the cluster-wide part is committed.
+#[derive(Debug)]
+pub(crate) enum LocalStep {
+    /// CONFIG SET with a password.
+    Assign(Vec<Assigned>),
+    /// ACL LOAD.
+    LoadUsers(Box<LoadedUsers>),
+}
+
+/// A parameter and its new value.
+#[derive(Debug)]
+pub(crate) struct Assigned {
+    pub(crate) name: &'static str,
+    pub(crate) value: Vec<u8>,
+}
+
+/// The contents of the ACL file.
+#[derive(Debug)]
+pub(crate) struct LoadedUsers {
+    pub(crate) acl: AclSnapshot,
+    pub(crate) fingerprint: Option<String>,
+    /// What later edits are compared with. A standalone node needs no such record.
+    pub(crate) definitions: Option<Definitions>,
 }
 
 /// The arguments of CLUSTER SETSLOT NODE, run on the node `by`.

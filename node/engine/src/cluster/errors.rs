@@ -11,9 +11,9 @@ use almandine_cluster::view::{Down, Redirection, Target};
 
 use crate::clients::Client;
 
-/// The error for a cluster that spans several hosts without a `cluster-secret`.
+/// The error for a cluster that spans several hosts without a password or a `cluster-secret`.
 pub const BUS_PROTECTED: &str = "Nodes on other hosts are rejected because the cluster bus has no authentication: start all nodes with the same \
- cluster-secret, or allow any host that can reach the bus port to join with --cluster-secret ''";
+ requirepass or cluster-secret, or allow any host that can reach the bus port to join with --cluster-secret ''";
 
 /// Returns the reply to a request that this node does not serve. TLS clients are redirected to the TLS port.
 #[cold]
@@ -60,7 +60,7 @@ pub(crate) fn refusal_error(refusal: Refusal) -> CommandError {
         NoLayout => "ERR No layout is declared; use CLUSTER LAYOUT SET".into(),
         StalePlan => return Cause::TryAgain.error("The cluster has changed since the plan was made"),
         StaleSettings => return Cause::TryAgain.error("The cluster-wide settings were changed concurrently"),
-        SettingsTooLarge(bytes) => format!("ERR The cluster-wide settings would exceed {bytes} bytes"),
+        SettingsTooLarge(bytes) => format!("ERR The cluster-wide settings would exceed {bytes} bytes; CLUSTER SETTINGS UNSET removes entries, including those of deleted users"),
         NeedsUpgrade(node) => format!("ERR Node {node} is down or runs a release without this feature; start, upgrade or forget it first"),
         Site(refusal @ (SiteRefusal::Switching | SiteRefusal::Stale)) => return Cause::TryAgain.error(refusal),
         Site(refusal) => format!("ERR {refusal}"),

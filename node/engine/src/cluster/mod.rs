@@ -27,6 +27,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
+use almandine_acl::Protection;
 use almandine_cluster::dataset::{Contents, Provenance, Source};
 use almandine_cluster::duplicates::ProcessId;
 use almandine_cluster::failover::{Availability, FailoverRecord, SwitchoverState};
@@ -129,6 +130,13 @@ pub struct DetectorStatus {
     pub failovers: Arc<Failovers>,
 }
 
+impl Cluster {
+    /// See [`ConfigStatus::protection`].
+    pub fn protection(&self) -> Option<Arc<Protection>> {
+        self.config.get().protection.clone()
+    }
+}
+
 impl DetectorStatus {
     /// Whether `node` is a peer that does not answer, or has never been heard of.
     pub fn is_absent(&self, node: NodeId, view: &ClusterView) -> bool {
@@ -167,6 +175,8 @@ pub struct ConfigStatus {
     pub digests: BTreeMap<NodeId, SettingsDigest>,
     /// What the metadata store says about the origin of the data.
     pub provenance: Provenance,
+    /// What other nodes must prove, if a password protects the bus.
+    pub protection: Option<Arc<Protection>>,
 }
 
 /// A former primary.

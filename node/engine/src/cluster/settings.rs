@@ -1,7 +1,9 @@
 //! Compares the users, function libraries and parameters of this node with those of its peers.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use almandine_acl::Definitions;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{SettingKey, SettingsDigest};
 
@@ -14,6 +16,8 @@ pub struct SettingsStatus {
     pub own: Option<SettingsDigest>,
     /// The cluster-wide settings that this node has failed to apply, with the reasons.
     pub unapplied: BTreeMap<SettingKey, String>,
+    /// The users and roles of the configuration at startup, until their edits are cluster-wide.
+    pub configured_users: Option<Arc<Definitions>>,
 }
 
 impl Cluster {

@@ -7,7 +7,7 @@ use almandine_cluster::machine::Proposal;
 use almandine_cluster::refusal::Refusal;
 use almandine_cluster::topology::{Applied, Change, ForgetAction, Topology};
 
-use super::change::ClusterChange;
+use super::change::{ClusterChange, LocalStep};
 use crate::cluster::{Cluster, ClusterView};
 
 #[derive(Debug, Default)]
@@ -19,6 +19,7 @@ pub struct ClusterState {
     /// The topology with the current command's changes applied, or `None` if it has requested none.
     draft: Option<Topology>,
     changes: Vec<ClusterChange>,
+    local_steps: Vec<LocalStep>,
 }
 
 impl ClusterState {
@@ -95,6 +96,15 @@ impl ClusterState {
     /// Queues a change that is not a plain topology edit, such as MEET or FAILOVER, so `draft` does not show it.
     pub fn request(&mut self, change: ClusterChange) {
         self.changes.push(change);
+    }
+
+    /// Queues a step that runs only if the queued changes succeed.
+    pub(crate) fn after_commit(&mut self, step: LocalStep) {
+        self.local_steps.push(step);
+    }
+
+    pub(crate) fn take_local_steps(&mut self) -> Vec<LocalStep> {
+        std::mem::take(&mut self.local_steps)
     }
 
     fn draft_mut(&mut self) -> Result<&mut Topology, Refusal> {

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, mpsc};
 
-use almandine_acl::file;
+use almandine_acl::{Access, file};
 use almandine_catalog::params::{Change, Param, Params, TABLE, rewrite as conf};
 use almandine_catalog::{Args, CommandError};
 use almandine_cluster::topology::HOME_REGION;
@@ -17,6 +17,11 @@ use crate::process::open_files;
 
 /// The value in effect can differ from that of these parameters, so an operator's request counts as a change in any case.
 const ACT_WHEN_SET: [&str; 2] = ["ack-mode", "maxmemory"];
+
+/// The parameters that decide the client ports.
+const ADDRESSES: [&str; 3] = ["port", "tls-port", "bind"];
+/// The parameters that decide which files the node locks.
+const FILES: [&str; 4] = ["dir", "dbfilename", "save", "appendonly"];
 
 /// Why parameters are assigned.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -68,6 +73,9 @@ pub(super) type Assignment<'a> = (&'static Param, &'static str, &'a [u8]);
 
 /// Handles CONFIG SET atomically.
 pub fn set(call: &mut NodeCall<'_>) -> CommandResult {
+    if call.session.login.access() == Access::None {
+        settings::password::check_repeated(call)?;
+    }
     let chosen = parse_assignments(call, call.args)?;
     let is_shared = settings::changes_all_nodes(call)
         && (call.session.forwarded.is_some()
@@ -82,6 +90,11 @@ pub fn set(call: &mut NodeCall<'_>) -> CommandResult {
         && !settings::is_nested(call);
     if is_shared || is_always_shared {
         return settings::change(call, call.command.name, call.args);
+    }
+    // A password on one member would leave the others open.
+    let is_member = call.cluster.topology().is_some();
+    if is_member && settings::password::is_among(&chosen) && !settings::is_nested(call) {
+        return settings::password::set(call, &chosen);
     }
     assign(call, &chosen, Occasion::Request)?;
     call.reply.ok();
@@ -185,6 +198,11 @@ pub(super) fn assign(
     Ok(())
 }
 
+/// Whether [`assign`] can fail for a valid value of `param`, because it opens a file or a socket.
+pub(super) fn may_fail_to_apply(param: &Param) -> bool {
+    param.name.starts_with("tls-") || ADDRESSES.contains(&param.name) || FILES.contains(&param.name)
+}
+
 fn store_database_settings(
     call: &NodeCall<'_>,
     after: &Params,
@@ -207,7 +225,7 @@ fn rebind(
     after: &Params,
     changed: &[String],
 ) -> CommandResult {
-    let is_address = |name: &&String| matches!(name.as_str(), "port" | "tls-port" | "bind");
+    let is_address = |name: &&String| ADDRESSES.contains(&name.as_str());
     let Some(name) = changed.iter().find(is_address) else {
         return Ok(());
     };
@@ -245,7 +263,7 @@ fn switch_file_locks(call: &NodeCall<'_>, after: &Params, changed: &[String]) ->
             "can't be changed while the dataset is loading",
         ));
     }
-    match first_of(&["dir", "dbfilename", "save", "appendonly"]) {
+    match first_of(&FILES) {
         // A node embedded in a test or tool has no handler for background I/O, so it writes no files.
         Some(name) if call.services.effects().has_handler() => {
             let locked = call.services.file_locks().acquire_configured(after);
@@ -274,6 +292,7 @@ pub fn rewrite(call: &mut NodeCall<'_>) -> CommandResult {
         conf::RewriteScope::Changed,
     ) {
         Ok(()) => {
+            settings::acl_file::record_rewrite(call, &params, &acl);
             tracing::info!("CONFIG REWRITE executed with success.");
             call.reply.ok();
             Ok(())

@@ -29,7 +29,7 @@ use crate::node::lazyfree::Lazyfree;
 use crate::node::persistence::PersistenceStatus;
 use crate::node::rehearsals::Rehearsals;
 use crate::node::role::RoleChange;
-use crate::node::{DebugFlags, Mode, Node, ProcessContext};
+use crate::node::{DebugFlags, Mode, Node, ProcessContext, configured_users};
 use crate::report::{NodeReport, Shared, Source};
 use crate::stats::{Baseline, Stats};
 
@@ -106,6 +106,14 @@ impl<'a> Services<'a> {
     /// See [`Node::propose`].
     pub(crate) fn propose(self, change: Change) {
         self.0.propose(change);
+    }
+
+    /// See [`configured_users::update`].
+    pub(crate) fn update_configured_users(
+        self,
+        change: impl FnOnce(&mut configured_users::Record),
+    ) {
+        configured_users::update(self.0, change);
     }
 
     pub(crate) fn rehearsals(self) -> &'a Rehearsals {
@@ -236,6 +244,11 @@ impl<'a> Services<'a> {
     /// Applies a new configuration and notifies the actors of the changed parameters.
     pub(crate) fn publish_params(self, params: Params, changed: Vec<String>) {
         self.0.reconfigure(params, changed);
+    }
+
+    /// Publishes parameters whose effect the cluster-wide settings have.
+    pub(crate) fn publish_params_without_effect(self, params: Params) {
+        self.0.publish(params);
     }
 
     /// Returns the current values of other threads' counters, as a baseline for CONFIG RESETSTAT.

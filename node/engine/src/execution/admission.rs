@@ -356,7 +356,10 @@ fn fail_if(fails: bool, text: &'static str) -> Verdict {
 }
 
 fn check_authentication(it: &mut Request<'_>) -> Verdict {
-    let needs_auth = !it.command.flags.contains(Flags::NO_AUTH);
+    let is_direct = it.session.forwarded.is_none() && it.session.transaction.is_none();
+    let topology = it.engine.core.cluster.topology().filter(|_| is_direct);
+    let needs_auth = !it.command.flags.contains(Flags::NO_AUTH)
+        && settings::password::repeated(it.command.name, it.args, topology).is_none();
     fail_if(needs_auth, "NOAUTH Authentication required.")
 }
 

@@ -15,9 +15,10 @@ use almandine_cluster::refusal::Refusal;
 use almandine_cluster::topology::{Applied, SettingKey};
 use almandine_protocol::Reply;
 
+use super::settings::run_local_step;
 use super::{Core, Engine};
 use crate::clients::session::Session;
-use crate::cluster::change::{ClusterChange, ExpectedOwner};
+use crate::cluster::change::{ClusterChange, ExpectedOwner, LocalStep};
 use crate::cluster::errors::refusal_error;
 
 use crate::node::effects::{ClusterRequest, Effect, EffectSink};
@@ -72,6 +73,8 @@ struct ClusterWaiter {
     expected_owner: Option<ExpectedOwner>,
     /// The cluster-wide settings that must be in effect before the reply.
     settings: Vec<SettingKey>,
+    /// What to do on this node once all changes have succeeded.
+    local_steps: Vec<LocalStep>,
 }
 
 /// The reply to send once all changes have succeeded.
@@ -119,6 +122,7 @@ impl ClusterWaiters {
                 flush_keys: false,
                 expected_owner: None,
                 settings,
+                local_steps: core.cluster.take_local_steps(),
             },
         );
         if !is_sent {
@@ -129,6 +133,15 @@ impl ClusterWaiters {
     }
 }
 
+/// An operator may have to lock out a user in the middle of an outage.
+fn with_local_remedy(refusal: Refusal) -> CommandError {
+    let error = refusal_error(refusal);
+    CommandError::text(format!(
+        "{}. Users and passwords change on all nodes, which needs a quorum; to change only this node, prefix the command with CLUSTER SETTINGS LOCAL",
+        String::from_utf8_lossy(error.text_bytes())
+    ))
+}
+
 impl Engine {
     /// Handles the result of a cluster request. A failure skips the client's remaining changes but does not undo
     /// earlier ones.
@@ -136,7 +149,14 @@ impl Engine {
         let Some(mut pending) = self.cluster_waiters.pending.remove(&ticket) else {
             return;
         };
-        let outcome = outcome.map_err(refusal_error).and_then(|applied| {
+        let changes_users = pending.settings.iter().any(|it| it.kind.is_account());
+        let describe = |refusal| match refusal {
+            Refusal::NotProposed | Refusal::Uncommitted if changes_users => {
+                with_local_remedy(refusal)
+            }
+            refusal => refusal_error(refusal),
+        };
+        let mut outcome = outcome.map_err(describe).and_then(|applied| {
             if let (Some(expected), Some(cluster)) =
                 (pending.expected_owner, &self.core.node.cluster)
             {
@@ -151,6 +171,10 @@ impl Engine {
             self.cluster_waiters
                 .send_next(&self.core.node.effects, pending);
             return;
+        }
+        for step in std::mem::take(&mut pending.local_steps) {
+            outcome =
+                outcome.and_then(|applied| run_local_step(&mut self.core, step).map(|()| applied));
         }
         if outcome.is_ok() && self.must_announce(&pending) {
             let reply = match pending.held {

@@ -89,6 +89,7 @@ impl Compounds<'_> {
         // Replayed commands never change the cluster topology.
         if !self.core.cluster.is_idle() {
             self.core.cluster.take_changes();
+            self.core.cluster.take_local_steps();
         }
         self.core.finish_command(db, args);
         match succeeded {

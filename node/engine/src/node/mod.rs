@@ -3,6 +3,7 @@
 pub mod alarm;
 pub mod audit;
 mod capabilities;
+pub(crate) mod configured_users;
 pub mod database_settings;
 pub mod effects;
 mod engine_limits;

@@ -11,6 +11,8 @@ pub struct SharedSettings {
     pub unapplied: u64,
     /// Number of nodes that have other users or function libraries, or cannot apply a setting.
     pub differing_nodes: u64,
+    /// Number of members that have registered a key for a bus that a password protects.
+    pub members_with_key: u64,
 }
 
 impl SharedSettings {
@@ -26,6 +28,7 @@ impl SharedSettings {
             revision: view.topology.settings().revision,
             unapplied: cluster.settings.get().unapplied.len() as u64,
             differing_nodes: differing.count() as u64,
+            members_with_key: view.topology.member_keys().len() as u64,
         })
     }
 
@@ -34,5 +37,6 @@ impl SharedSettings {
         out.number("settings_revision", self.revision);
         out.number("settings_unapplied", self.unapplied);
         out.number("settings_differing_nodes", self.differing_nodes);
+        out.number("members_with_key", self.members_with_key);
     }
 }

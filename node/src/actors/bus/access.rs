@@ -1,16 +1,19 @@
-//! Access control for the cluster bus. A peer must know the cluster secret and, with TLS, present a certificate. If
-//! neither is configured, protected mode admits only peers on the same host.
+//! Access control for the cluster bus. A peer must know the cluster secret or, without one, satisfy the [`Protection`] of
+//! the node's password. With TLS it must also present a certificate. If none of these is configured, protected mode admits only peers on the same host.
 
 use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actix::{Context, Handler};
+use almandine_acl::Protection;
 use almandine_catalog::params::Params;
+use almandine_cluster::id;
 use almandine_engine::cluster::errors::BUS_PROTECTED;
 use tracing::warn;
 
 use super::BusActor;
+use super::codec::NodeId;
 use super::link::Close;
 use super::messages::SetAccess;
 
@@ -23,7 +26,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The rules for authenticating peers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Access {
-    /// The cluster secret. If it is empty, peers need no secret.
+    /// The cluster secret. If it is empty, `protection` applies, or peers need no secret.
     pub secret: Vec<u8>,
     /// A second secret that is accepted during a rotation.
     pub alternate_secret: Option<Vec<u8>>,
@@ -31,6 +34,8 @@ pub struct Access {
     pub requires_tls: bool,
     /// Whether only peers on this host are admitted.
     pub is_protected: bool,
+    /// What peers must prove, if the node has a password and no cluster secret.
+    pub protection: Option<Arc<Protection>>,
 }
 
 /// The credentials that a peer has presented.
@@ -58,22 +63,51 @@ impl Access {
             },
             requires_tls: params.tls_cluster,
             is_protected: params.protected_mode && !is_configured && !has_remote_peers,
+            protection: None,
         }
     }
 
-    /// Returns the accepted secrets, this node's own first.
-    pub(super) fn secrets(&self) -> impl Iterator<Item = &Vec<u8>> {
-        std::iter::once(&self.secret).chain(&self.alternate_secret)
+    /// Returns the secrets that `peer` may use unless both nodes have a password, this node's own first.
+    pub(super) fn secrets(&self, peer: NodeId, ip: IpAddr) -> Vec<Vec<u8>> {
+        let accepts_own = self.protection.as_ref().is_none_or(|protection| {
+            protection.exempt.contains(&id::NodeId::new(peer)) && !self.is_remote_and_protected(ip)
+        });
+        let own = accepts_own.then_some(&self.secret);
+        own.into_iter()
+            .chain(&self.alternate_secret)
+            .cloned()
+            .collect()
     }
 
-    /// Returns whether a peer with these credentials may be connected.
-    pub(super) fn admits(&self, auth: &PeerAuth) -> bool {
-        let is_known = self.secrets().any(|secret| *secret == auth.secret);
-        is_known && (auth.uses_tls || !self.requires_tls)
+    /// Returns the secrets that `peer` may use if both nodes have a password.
+    pub(super) fn derived_secrets(&self, peer: NodeId) -> Vec<Vec<u8>> {
+        let peer = id::NodeId::new(peer);
+        let secrets = self.protection.iter().flat_map(|it| it.secrets_for(peer));
+        secrets.map(Vec::from).collect()
     }
 
-    /// Returns whether protected mode rejects this address.
+    /// Returns whether `peer`, which has authenticated with these credentials, may stay connected.
+    pub(super) fn admits(&self, peer: NodeId, auth: &PeerAuth) -> bool {
+        let peer = id::NodeId::new(peer);
+        let is_own = match &self.protection {
+            // A member without a key may learn of a new password only over this link.
+            Some(protection) => {
+                protection.keyless.contains(&peer)
+                    || protection.secrets_for(peer).any(|it| *it == *auth.secret)
+            }
+            None => self.secret.is_empty() || self.secret == auth.secret,
+        };
+        let alternate = self.alternate_secret.as_ref();
+        let is_alternate = alternate.is_some_and(|it| it.is_empty() || *it == auth.secret);
+        (is_own || is_alternate) && (auth.uses_tls || !self.requires_tls)
+    }
+
+    /// Returns whether protected mode rejects this address, whatever the peer could prove.
     pub fn rejects_ip(&self, ip: IpAddr) -> bool {
+        self.protection.is_none() && self.is_remote_and_protected(ip)
+    }
+
+    fn is_remote_and_protected(&self, ip: IpAddr) -> bool {
         self.is_protected && !is_local(ip)
     }
 }
@@ -103,7 +137,10 @@ impl Handler<SetAccess> for BusActor {
     /// Closes the links whose credentials are no longer valid, so that those peers must authenticate again.
     fn handle(&mut self, SetAccess(access): SetAccess, _: &mut Context<Self>) {
         for link in self.links.values() {
-            if link.up.is_some() && !access.admits(&link.auth) {
+            if link
+                .up
+                .is_some_and(|(peer, _)| !access.admits(peer, &link.auth))
+            {
                 link.actor.do_send(Close);
             }
         }
@@ -150,7 +187,7 @@ mod tests {
                 .set("cluster-secret-accepted", &[alternate_secret.as_bytes()])
                 .unwrap();
             let access = Access::from_params(&params, false);
-            access.secrets().cloned().collect::<Vec<_>>()
+            access.secrets([1; 20], [127, 0, 0, 1].into())
         };
         assert_eq!(secrets(""), [b"new".to_vec()]);
         assert_eq!(secrets("old"), [b"new".to_vec(), b"old".to_vec()]);

@@ -122,7 +122,9 @@ impl Handler<Authenticated> for BusActor {
 
     fn handle(&mut self, identity: Authenticated, ctx: &mut Context<Self>) -> bool {
         // The secret may have changed during the handshake.
-        if !self.shared.access().admits(&identity.auth) || !self.admits_process(&identity, ctx) {
+        if !self.shared.access().admits(identity.peer, &identity.auth)
+            || !self.admits_process(&identity, ctx)
+        {
             return false;
         }
         let Authenticated { peer, address, .. } = identity;

@@ -23,7 +23,7 @@ impl AuthFailureLog {
     pub(super) fn record(&mut self, peer: SocketAddr, error: &LinkError) {
         let advice = match error.drop_reason() {
             // The tag is a frame's HMAC, whose key is derived from the secret.
-            Some(DropReason::Tag) => "it uses a different cluster-secret",
+            Some(DropReason::Tag) => "it uses a different cluster-secret or password",
             Some(DropReason::Plaintext) => "it does not use TLS; check tls-cluster on both nodes",
             _ => return,
         };

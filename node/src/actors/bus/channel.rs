@@ -55,6 +55,7 @@ pub struct Channel {
 /// The receiving half of a connection.
 pub struct Reader {
     frames: FrameReader,
+    peer: NodeId,
     auth: PeerAuth,
     shared: Arc<Shared>,
 }
@@ -139,6 +140,7 @@ impl Channel {
         Channel {
             reader: Reader {
                 frames: input,
+                peer: peer.peer,
                 auth: peer.auth,
                 shared: bus.clone(),
             },
@@ -164,7 +166,9 @@ impl Reader {
     /// Fails if the connection is closed, the peer has left this cluster, or its credentials are no longer valid.
     pub async fn read(&mut self) -> io::Result<Bytes> {
         let frame = self.frames.next().await.map_err(io_error)?;
-        if frame.cluster != self.shared.cluster() || !self.shared.access().admits(&self.auth) {
+        if frame.cluster != self.shared.cluster()
+            || !self.shared.access().admits(self.peer, &self.auth)
+        {
             return Err(io::ErrorKind::PermissionDenied.into());
         }
         self.shared.counters.record_received(frame.body.len());

@@ -55,7 +55,7 @@ pub const BODY_MAX: usize = 4 << 20;
 /// Incremented when the frame layout changes.
 pub(super) const VERSION: u8 = 1;
 const LENGTH_LEN: usize = 4;
-const TAG_LEN: usize = 32;
+pub(super) const TAG_LEN: usize = 32;
 const TAG_OFFSET: usize = 1 + 1 + 20 + 8;
 const HEADER_LEN: usize = TAG_OFFSET + TAG_LEN;
 

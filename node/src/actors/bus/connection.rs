@@ -8,17 +8,17 @@ use std::net::SocketAddr;
 use almandine_cluster::version::Feature;
 use almandine_engine::cluster::bus_counters::DropReason;
 use bytes::BytesMut;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::net::TcpStream;
 use tokio_util::codec::{Decoder, Encoder};
 
 use super::Shared;
 use super::access::{Access, PeerAuth};
+use super::authentication::{Greeted, Proved};
 use super::channel::Service;
 use super::codec::{Frame, FrameDecoder, FrameEncoder, Kind, LinkError, NodeId};
 use super::greeting::{
-    GREETING_LEN, Purpose, Side, common_version, derive_keys, greeting, parse_greeting,
-    parse_process_id,
+    GREETING_LEN, Purpose, Side, common_version, greeting, parse_greeting, parse_process_id,
 };
 use super::link::{Authenticated, Origin};
 use super::watch::{Endpoints, Watched};
@@ -173,9 +173,17 @@ impl Shared {
         &self,
         stream: &mut Stream,
         purpose: Purpose,
+        access: &Access,
     ) -> Result<([u8; GREETING_LEN], [u8; GREETING_LEN]), LinkError> {
         let (node, own_process) = (self.node(), self.settings.process);
-        let own = greeting(node, own_process, self.settings.version, purpose)?;
+        let has_password = access.protection.is_some();
+        let own = greeting(
+            node,
+            own_process,
+            self.settings.version,
+            purpose,
+            has_password,
+        )?;
         stream.write_all(&own).await?;
         let mut theirs = [0; GREETING_LEN];
         stream
@@ -220,30 +228,29 @@ impl Shared {
         let (mut stream, address, endpoints) = self
             .negotiate_transport(stream, side, &host, &access)
             .await?;
-        let (own, theirs) = self.greet(&mut stream, purpose).await?;
+        let (own, theirs) = self.greet(&mut stream, purpose, &access).await?;
         let (peer, peer_purpose) = parse_greeting(&theirs)?;
-        let (send, _) = derive_keys(&access.secret, side, &own, &theirs);
-        let receive_key = |secret: &Vec<u8>| derive_keys(secret, side, &own, &theirs).1;
-        let receive = access.secrets().map(receive_key).collect();
         let uses_tls = stream.is_secure();
-        let (read_half, write_half) = split(stream);
-        let mut frame_writer = FrameWriter::new(write_half, FrameEncoder::new(send));
-        let mut frame_reader = FrameReader {
+        let greeted = Greeted {
+            side,
+            own,
+            theirs,
+            peer,
+            ip: address.ip(),
             endpoints,
-            socket: read_half,
-            decoder: FrameDecoder::new(receive),
-            buf: BytesMut::new(),
         };
-        frame_writer.enqueue(self.keepalive(), self)?;
-        frame_writer.flush().await?;
-        let Frame { cluster, body, .. } = frame_reader.next().await?;
+        let Proved {
+            secret,
+            first: Frame { cluster, body, .. },
+            reader: frame_reader,
+            writer: mut frame_writer,
+        } = greeted.authenticate(stream, &access, self).await?;
         self.counters.record_received(body.len());
         let is_expected = expected.is_none_or(|expected| expected == peer);
         // Members may have swapped addresses, so a control link to any member of this cluster is accepted.
         if !is_expected && (cluster != self.cluster() || purpose != Purpose::Control) {
             return Err(LinkError::Rejected(DropReason::UnexpectedNode));
         }
-        let secret = access.secrets().nth(frame_reader.decoder.key_index());
         // The dialler decides the purpose.
         let purpose = match side {
             Side::Dialler => purpose,
@@ -260,10 +267,7 @@ impl Shared {
             cluster,
             address,
             local: endpoints.local.ip(),
-            auth: PeerAuth {
-                secret: secret.cloned().unwrap_or_default(),
-                uses_tls,
-            },
+            auth: PeerAuth { secret, uses_tls },
         };
         Ok(AuthenticatedStream {
             identity,

@@ -5,8 +5,8 @@
 //!   [magic 4][version u8][node id 20][nonce 32]
 //! ```
 //!
-//! The nonce is `[marker 8][process id 8][marker 5][cluster version u8][random 10]`. Earlier releases send random bytes
-//! in place of the fields that they lack.
+//! The nonce is `[marker 8][process id 8][marker 5][cluster version u8][has password u8][random 9]`. Earlier releases
+//! send random bytes in place of the fields that they lack.
 //!
 //! The key for each direction is derived from both greetings, so a frame cannot be replayed on another connection or
 //! reflected to its sender.
@@ -36,6 +36,11 @@ const NONCE_LEN: usize = 32;
 const PROCESS_MARKER: [u8; 8] = *b"process:";
 /// Precedes the cluster version in a nonce.
 const VERSION_MARKER: [u8; 5] = *b"vers:";
+const HAS_PASSWORD_AT: usize = GREETING_LEN - NONCE_LEN
+    + PROCESS_MARKER.len()
+    + size_of::<ProcessId>()
+    + VERSION_MARKER.len()
+    + 1;
 /// The domain separation label for key derivation.
 const KEY_LABEL: &[u8] = b"almandine bus 1";
 
@@ -63,6 +68,7 @@ pub(super) fn greeting(
     process: ProcessId,
     version: ClusterVersion,
     purpose: Purpose,
+    has_password: bool,
 ) -> Result<[u8; GREETING_LEN], LinkError> {
     let mut greeting = [0; GREETING_LEN];
     let (head, nonce) = greeting.split_at_mut(GREETING_LEN - NONCE_LEN);
@@ -75,7 +81,7 @@ pub(super) fn greeting(
         &PROCESS_MARKER[..],
         &process.0,
         &VERSION_MARKER,
-        &[version.0],
+        &[version.0, has_password.into()],
     ]
     .concat();
     let (prefix, random) = nonce.split_at_mut(fields.len());
@@ -97,6 +103,11 @@ fn parse_cluster_version(greeting: &[u8; GREETING_LEN]) -> ClusterVersion {
         Some(&[version, ..]) => ClusterVersion(version),
         _ => ClusterVersion::BASE,
     }
+}
+
+/// Returns whether a password protects the sender's bus.
+pub(super) fn has_password(greeting: &[u8; GREETING_LEN]) -> bool {
+    parse_cluster_version(greeting).supports(Feature::MemberKeys) && greeting[HAS_PASSWORD_AT] == 1
 }
 
 /// Returns the highest cluster version that both sides of a connection support.
@@ -172,6 +183,7 @@ mod tests {
                 ProcessId([7; 8]),
                 ClusterVersion::SUPPORTED,
                 Purpose::Control,
+                false,
             )
             .unwrap()
         };
@@ -198,8 +210,10 @@ mod tests {
                 ProcessId([7; 8]),
                 ClusterVersion::SUPPORTED,
                 purpose,
+                true,
             )
             .unwrap();
+            assert!(has_password(&bytes));
             assert_eq!(parse_process_id(&bytes), Some(ProcessId([7; 8])));
             assert_eq!(parse_greeting(&bytes).unwrap(), ([3; 20], purpose));
         }
@@ -208,8 +222,10 @@ mod tests {
             ProcessId([7; 8]),
             ClusterVersion::SUPPORTED,
             Purpose::Control,
+            false,
         )
         .unwrap();
+        assert!(!has_password(&bytes));
         bytes[4] = 9;
         assert_eq!(
             parse_greeting(&bytes).unwrap_err().drop_reason(),

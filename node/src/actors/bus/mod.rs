@@ -9,6 +9,7 @@
 //!     ├── link.rs           one actor for each connection
 //!     │     ├── connection.rs   connection setup and frame I/O
 //!     │     ├── greeting.rs     peer identity and session keys
+//!     │     ├── authentication.rs   proofs of a common secret
 //!     │     └── codec.rs        frame format
 //!     ├── access.rs         access control
 //!     ├── admission.rs      rejects duplicate node IDs
@@ -27,6 +28,7 @@
 pub mod access;
 mod admission;
 mod auth_failures;
+mod authentication;
 pub mod channel;
 pub mod codec;
 mod connection;

@@ -20,6 +20,7 @@ use almandine_storage::formats::meta_store::{self, MetaStore};
 use tracing::{info, warn};
 
 use super::clean_stop::CleanStop;
+use super::key_file::{self, KeyFile};
 use super::removed_file::{FileState, OnRemovedFile, export_stamp, is_missing};
 use super::{cluster_view, nodes_conf_import};
 use crate::actors::listener;
@@ -36,6 +37,7 @@ pub struct Membership {
     /// The cluster version that the node announces.
     pub(super) version: ClusterVersion,
     pub(crate) clean_stop: Option<CleanStop>,
+    pub(super) key_file: Option<KeyFile>,
 }
 
 impl Membership {
@@ -71,6 +73,13 @@ impl Membership {
         }
         membership.sockets = sockets;
         membership.adopt_clean_stop(params);
+        let key_path = key_file::path(params);
+        membership.key_file = KeyFile::read(&key_path).map_err(|error| {
+            format!(
+                "cannot read {}: {error}. If you remove the file, the node joins its peers with the password",
+                key_path.display()
+            )
+        })?;
         membership.verify_mode(params)?;
         let machine = &membership.machine;
         info!(
@@ -147,6 +156,7 @@ impl Membership {
             sockets: Vec::new(),
             version: ClusterVersion::SUPPORTED,
             clean_stop: None,
+            key_file: None,
         };
         Ok((membership, file_state))
     }

@@ -18,6 +18,7 @@
 //!                                 │     └── nodes_conf_import.rs      imports a nodes.conf written by Redis
 //!                                 ├── requests.rs     pending CLUSTER commands
 //!                                 ├── links.rs        chooses the peers to connect to
+//!                                 ├── bus_guard.rs, key_file.rs   decide which nodes the bus admits
 //!                                 ├── clean_stop.rs   the record of a clean stop
 //!                                 ├── saved_limit.rs  the record of an inherited memory limit
 //!                                 ├── seeds.rs, names.rs   DNS lookups
@@ -27,9 +28,11 @@
 //! Architecture invariant: the role of the node changes only by the messages that `driver/` sends to the command
 //! thread.
 
+mod bus_guard;
 pub(super) mod clean_stop;
 mod cluster_view;
 mod driver;
+mod key_file;
 mod links;
 pub mod membership;
 pub mod messages;
@@ -54,12 +57,13 @@ use almandine_engine::cluster::change::ClusterChange;
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::{Effect, PersistenceRequest};
 
+use self::bus_guard::BusGuard;
 use self::driver::ClusterDriver;
 use self::membership::Membership;
 use self::messages::{
     ChangeCluster, GetBus, KeyspaceLoaded, ParametersChanged, SeedsResolved, SwitchPrimary,
 };
-use super::bus::access::{Access, is_local};
+use super::bus::access::Access;
 use super::bus::channel::{Accept, Bus, Service};
 use super::bus::messages::BusReport;
 use super::bus::{BusActor, BusSettings};
@@ -98,8 +102,6 @@ pub struct ConfigActor {
     meta_store_arbiter: Option<Arbiter>,
     /// In cluster mode, what `MigrationActor` needs once the data is loaded: its thread and the bus.
     migration_setup: Option<(Arbiter, Bus)>,
-    /// Whether the cluster had members on other hosts at startup.
-    has_remote_peers: bool,
     /// Seeds whose last DNS lookup failed.
     unresolved_seeds: BTreeSet<String>,
     parent: Recipient<ChildExited>,
@@ -135,7 +137,6 @@ impl ConfigActor {
             bus: None,
             meta_store_arbiter: None,
             migration_setup: None,
-            has_remote_peers: false,
             unresolved_seeds: BTreeSet::new(),
             _exit_guard: ExitGuard::new(Child::Config, parent.clone()),
             parent,
@@ -157,9 +158,11 @@ impl ConfigActor {
             effects,
             sockets,
             version,
+            key_file,
             ..
         } = membership;
-        self.check_remote_peers(&machine);
+        let topology = Arc::new(machine.topology().clone());
+        let guard = BusGuard::new(&self.node, machine.identity().node, &topology, key_file);
         let me = ctx.address();
         let arbiter = Arbiter::new();
         let reply_to = me.clone().recipient::<Persisted>();
@@ -170,7 +173,7 @@ impl ConfigActor {
         self.meta_store_arbiter = Some(arbiter);
         let settings = BusSettings {
             version,
-            ..self.bus_settings(&machine)
+            ..self.bus_settings(&machine, guard.access())
         };
         if let Some(cluster) = &self.node.cluster {
             let process = Some(settings.process);
@@ -208,7 +211,7 @@ impl ConfigActor {
             me,
             machine,
             meta_store,
-            bus,
+            (bus, guard),
             detector,
             version,
         );
@@ -268,35 +271,15 @@ impl ConfigActor {
         bus.actor.do_send(Accept(Service::Slots, actor.recipient()));
     }
 
-    fn bus_settings(&self, machine: &Machine) -> BusSettings {
+    fn bus_settings(&self, machine: &Machine, access: &Access) -> BusSettings {
         let params = self.node.params();
         let identity = machine.identity();
         BusSettings {
             source: params.bind_source_addr.parse().ok(),
             listen_ips: listener::bound_addresses(&params),
-            access: self.access(),
+            access: access.clone(),
             handshakes: Some(self.handshakes.clone()),
             ..BusSettings::new(identity.node.bytes(), identity.cluster.bytes(), Vec::new())
-        }
-    }
-
-    fn access(&self) -> Access {
-        Access::from_params(&self.node.params(), self.has_remote_peers)
-    }
-
-    /// Checks for members on other hosts. An existing multi-host cluster without a secret keeps running, with a
-    /// warning.
-    fn check_remote_peers(&mut self, machine: &Machine) {
-        let (members, myself) = (machine.topology().members(), machine.identity().node);
-        let peers = members.iter().filter(|(node, _)| **node != myself);
-        let mut ips = peers.filter_map(|(_, member)| member.address.ip);
-        self.has_remote_peers = ips.any(|ip| !is_local(ip));
-        let params = self.node.params();
-        if Access::from_params(&params, false).is_protected && self.has_remote_peers {
-            tracing::warn!(
-                "Any host that reaches the cluster bus port ({}) can join this cluster. Set a cluster-secret, which needs no restart (see docs/guides/change-secrets.md), or pass --cluster-secret '' if this is intended",
-                params.bus_port()
-            );
         }
     }
 
@@ -371,8 +354,6 @@ impl Handler<ParametersChanged> for ConfigActor {
                 name => warn_if_inert(name, &params),
             }
         }
-        let access = self.access();
-        self.with_driver(|driver| driver.set_access(access));
         self.with_driver(ClusterDriver::reconfigure);
         if names.iter().any(|name| name == "ack-mode") {
             self.with_driver(|driver| driver.request_ack_mode());
@@ -415,7 +396,10 @@ impl Handler<ChangeCluster> for ConfigActor {
             return self.meet_host(host.clone(), bus_port, request, ctx);
         }
         if let ClusterChange::Meet { ip, .. } = request.change
-            && self.access().rejects_ip(ip)
+            && self
+                .driver
+                .as_ref()
+                .is_some_and(|it| it.access().rejects_ip(ip))
         {
             let outcome = Err(Refusal::BusProtected);
             let ticket = request.ticket;

@@ -93,7 +93,7 @@ situations! {
     a_clock_that_is_an_hour_ahead: None, Degraded, "would expire keys early", fast_clock;
     a_changed_acl_file: None, Degraded, "aclfile", changed_acl_file;
     a_user_on_the_primary_alone: Some("settings-differ"), Degraded, "lacks users", || {
-        group(3, "").on_primary("ACL SETUSER app on >secret")
+        group(3, "").on_primary("CLUSTER SETTINGS LOCAL ACL SETUSER app on >secret")
     };
     nearly_all_connections: Some("too-many-clients"), Degraded, "connection limit", || {
         standalone("--maxclients 100").with_clients(92)

@@ -46,8 +46,8 @@ topic! {
             successor: Free,
         }
 
-        /// Shared secret that authenticates nodes on the cluster bus. If unset, protected mode rejects nodes on other
-        /// hosts. If explicitly set to empty, any host that can reach the bus can join.
+        /// Shared secret that authenticates nodes on the cluster bus. Without it, nodes authenticate with the password.
+        /// Without either, protected mode rejects nodes on other hosts, unless this is explicitly set to empty.
         cluster_secret: Bytes {
             default: "",
             kind: AnyBytes,

@@ -4,7 +4,7 @@ use almandine_acl::file;
 use almandine_catalog::CommandError;
 use almandine_catalog::index::wrong_subcommand_syntax;
 
-use super::disconnect_unauthorized;
+use crate::cluster::change::LoadedUsers;
 use crate::commands::{CommandResult, NodeCall, settings, table};
 
 /// Default number of entries that ACL LOG returns.
@@ -25,14 +25,13 @@ pub(super) fn load(call: &mut NodeCall<'_>) -> CommandResult {
     // Read the file outside `change`, so that concurrent user lookups do not wait for the disk.
     let fingerprint = file::fingerprint(call.params);
     let loaded = file::read(&call.services.latest_params(), table::index());
-    let mut loaded = loaded.map_err(|errors| CommandError::text(format!("ERR {errors}")))?;
-    settings::overlay_acl_file(call, &mut loaded)?;
-    let (_, after) = call.services.accounts().change(|acl| {
-        acl.replace_with(loaded);
-        Ok::<(), CommandError>(())
-    })?;
-    call.services.rehearsals().set_acl_file(fingerprint);
-    disconnect_unauthorized(call, &after);
+    let acl = loaded.map_err(|errors| CommandError::text(format!("ERR {errors}")))?;
+    let loaded = LoadedUsers {
+        acl,
+        fingerprint,
+        definitions: None,
+    };
+    settings::acl_file::load(call, loaded)?;
     call.reply.ok();
     Ok(())
 }
@@ -42,13 +41,16 @@ pub(super) fn save(call: &mut NodeCall<'_>) -> CommandResult {
     if call.params.aclfile.is_empty() {
         return Err(NO_FILE);
     }
-    let saved = file::save(call.params, &call.services.accounts().acl());
+    let acl = call.services.accounts().acl();
+    let saved = file::save(call.params, &acl);
     saved.map_err(|error| {
         tracing::warn!(%error, "ACL SAVE failed");
         CommandError::new("ERR There was an error trying to save the ACLs. Please check the server logs for more information")
     })?;
     let fingerprint = file::fingerprint(call.params);
     call.services.rehearsals().set_acl_file(fingerprint);
+    call.services
+        .update_configured_users(|it| it.latest = acl.definitions());
     call.reply.ok();
     Ok(())
 }

@@ -4,6 +4,7 @@ use almandine_acl::member::{self, MEMBER_USER};
 use almandine_audit::{Event, Outcome, Record, text};
 use almandine_catalog::CommandError;
 
+use crate::cluster::Cluster;
 use crate::commands::connection::record_auth_failure;
 use crate::commands::{CommandResult, NodeCall, table};
 
@@ -22,8 +23,11 @@ pub(super) fn login(call: &mut NodeCall<'_>) -> CommandResult {
         2 => challenge(call),
         3 => {
             let challenge = call.session.challenge.take().map(|it| it.to_string());
-            let is_valid =
-                |it: &String| member::is_valid(call.params, myself, it.as_bytes(), call.args.at(2));
+            let protection = call.services.cluster().and_then(Cluster::protection);
+            let is_valid = |it: &String| {
+                let (protection, proof) = (protection.as_deref(), call.args.at(2));
+                member::is_valid(call.params, protection, myself, it.as_bytes(), proof)
+            };
             let user = challenge
                 .filter(is_valid)
                 .and_then(|_| member::user(table::index()));

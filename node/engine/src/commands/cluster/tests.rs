@@ -420,7 +420,7 @@ fn reports_topology() {
             (&format!("CLUSTER REPLICAS {other}"), "*0"),
             (
                 "INFO cluster",
-                "$181\r\n# Cluster\r\ncluster_enabled:1\r\ncluster_pubsub_queued_bytes:0\r\ncluster_pubsub_dropped:0\r\ncluster_bus_dropped:0\r\nsettings_revision:0\r\nsettings_unapplied:0\r\nsettings_differing_nodes:0\r\n",
+                "$201\r\n# Cluster\r\ncluster_enabled:1\r\ncluster_pubsub_queued_bytes:0\r\ncluster_pubsub_dropped:0\r\ncluster_bus_dropped:0\r\nsettings_revision:0\r\nsettings_unapplied:0\r\nsettings_differing_nodes:0\r\nmembers_with_key:0\r\n",
             ),
         ],
     );

@@ -71,22 +71,3 @@ pub(crate) fn apply_accounts(
     }
     failures
 }
-
-/// Overrides the users and roles that ACL LOAD has read with the cluster-wide ones.
-pub(in crate::commands) fn overlay_acl_file(
-    call: &NodeCall<'_>,
-    loaded: &mut AclSnapshot,
-) -> CommandResult {
-    let Some(view) = call.cluster.cluster_view() else {
-        return Ok(());
-    };
-    let defaults = Defaults::from_params(call.params, table::index());
-    let failures = loaded.overlay(view.topology.settings().iter(), defaults);
-    apply_password_file(loaded, call.params);
-    match failures.first() {
-        Some((key, reason)) => Err(CommandError::text(format!(
-            "ERR The ACL file conflicts with the cluster-wide {key}: {reason}"
-        ))),
-        None => Ok(()),
-    }
-}

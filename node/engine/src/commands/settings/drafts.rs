@@ -1,17 +1,17 @@
 //! Turns the commands nested in CLUSTER SETTINGS into updates of the cluster-wide settings, which are stored through
 //! Raft. Each runs on a copy of the node's state, writes its reply, and returns a draft: an update yet to be proposed.
 
-use almandine_acl::{AclSnapshot, Defaults};
+use almandine_acl::file::apply_password_file;
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, CommandError};
 use almandine_cluster::topology::{
     SettingKey, SettingKind, SettingValue, Settings, SettingsUpdate,
 };
 
-use super::rights;
+use super::{accounts, password, rights};
 use crate::commands::acl::{change_error, remove_roles, remove_users};
 use crate::commands::scripting::function::parse_load;
-use crate::commands::{NodeCall, config, table};
+use crate::commands::{NodeCall, config};
 use crate::node::database_settings;
 use crate::scripting::functions::Functions;
 
@@ -68,65 +68,36 @@ pub(super) fn set_parameters(call: &mut NodeCall<'_>, args: Args<'_>, stored: &S
     Ok(update)
 }
 
-/// Returns this node's users and roles, without its local changes to the cluster-wide ones.
-fn accounts(call: &NodeCall<'_>, stored: &Settings) -> (AclSnapshot, Defaults) {
-    let defaults = Defaults::from_params(call.params, table::index());
-    let mut acl = AclSnapshot::clone(&call.services.accounts().acl());
-    // Ignore stored users and roles that fail to apply, since this command may be repairing them. They are reported
-    // when the committed settings are applied.
-    acl.overlay(stored.iter(), defaults);
-    (acl, defaults)
-}
-
-/// Stores a user or role of `acl`, after checking that the nodes will read back the same rules.
-fn define(acl: &mut AclSnapshot, key: SettingKey, stored: &Settings, defaults: Defaults) -> Draft {
-    let value = acl.definition(&key).map(SettingValue::Defined);
-    let failures = acl.overlay(value.iter().map(|value| (&key, value)), defaults);
-    if !failures.is_empty() || acl.definition(&key).map(SettingValue::Defined) != value {
-        return Err(CommandError::text(format!(
-            "ERR The rules of {key} cannot be stored"
-        )));
-    }
-    Ok(SettingsUpdate {
-        expected: [(key.clone(), stored.get(&key).cloned())].into(),
-        entries: [(key, value)].into(),
-    })
-}
-
 pub(super) fn set_user(call: &mut NodeCall<'_>, args: Args<'_>, stored: &Settings) -> Draft {
-    let (name, (mut acl, defaults)) = (args.at(2), accounts(call, stored));
+    let (name, (mut acl, defaults)) = (args.at(2), accounts::current(call, stored));
     acl.set_user(name, args.from(3), defaults)
         .map_err(|error| change_error("SETUSER", error))?;
-    let mut update = define(&mut acl, SettingKind::User.key(name), stored, defaults)?;
-    for role in acl.user(name).iter().flat_map(|user| &user.roles) {
-        let role = SettingKind::Role.key(role);
-        let Some(value @ SettingValue::Defined(_)) = stored.get(&role) else {
-            return Err(CommandError::text(format!(
-                "ERR The {role} is not cluster-wide; run CLUSTER SETTINGS ACL SETROLE first"
-            )));
-        };
-        update.expected.insert(role, Some(value.clone()));
+    let key = SettingKind::User.key(name);
+    let requested = acl.definition(&key);
+    apply_password_file(&mut acl, call.params);
+    if acl.definition(&key) != requested {
+        return Err(password::FROM_FILE);
     }
     call.reply.ok();
-    Ok(update)
+    accounts::define(&acl, [key], stored, defaults)
 }
 
 pub(super) fn set_role(call: &mut NodeCall<'_>, args: Args<'_>, stored: &Settings) -> Draft {
-    let (name, (mut acl, defaults)) = (args.at(2), accounts(call, stored));
+    let (name, (mut acl, defaults)) = (args.at(2), accounts::current(call, stored));
     acl.set_role(name, args.from(3), defaults)
         .map_err(|error| change_error("SETROLE", error))?;
     call.reply.ok();
-    define(&mut acl, SettingKind::Role.key(name), stored, defaults)
+    accounts::define(&acl, [SettingKind::Role.key(name)], stored, defaults)
 }
 
 pub(super) fn delete_users(call: &mut NodeCall<'_>, args: Args<'_>, stored: &Settings) -> Draft {
-    let removed = remove_users(&mut accounts(call, stored).0, args)?;
+    let removed = remove_users(&mut accounts::current(call, stored).0, args)?;
     call.reply.length(removed);
     Ok(tombstones(SettingKind::User, args))
 }
 
 pub(super) fn delete_roles(call: &mut NodeCall<'_>, args: Args<'_>, stored: &Settings) -> Draft {
-    let removed = remove_roles(&mut accounts(call, stored).0, args)?;
+    let removed = remove_roles(&mut accounts::current(call, stored).0, args)?;
     call.reply.length(removed);
     Ok(tombstones(SettingKind::Role, args))
 }
@@ -207,7 +178,7 @@ pub(super) fn unset(call: &mut NodeCall<'_>, stored: &Settings) -> Draft {
     });
     let update = unconditional(keys.map(|key| (key, None)));
     if kind == SettingKind::Role {
-        let (acl, _) = accounts(call, stored);
+        let (acl, _) = accounts::current(call, stored);
         let is_shared = |user| stored.get(&SettingKind::User.key(user)).is_some();
         if let Some(role) = update
             .entries

@@ -2,8 +2,11 @@
 //!
 //! A handler only proposes. `execution/settings/` applies the committed entry, in the same way on every node.
 
+pub(crate) mod accounts;
+pub(crate) mod acl_file;
 mod apply;
 mod drafts;
+pub(crate) mod password;
 pub(super) mod rights;
 mod show;
 
@@ -16,7 +19,6 @@ use almandine_cluster::topology::{
 };
 
 pub use self::apply::apply_at_startup;
-pub(super) use self::apply::overlay_acl_file;
 pub(crate) use self::apply::{apply_accounts, apply_parameter};
 use super::cluster::DISABLED;
 use super::{Command, CommandResult, NodeCall, Run};
@@ -25,7 +27,7 @@ use crate::cluster::errors::refusal_error;
 const UNSUPPORTED: CommandError =
     CommandError::new("ERR This command cannot be used with CLUSTER SETTINGS. Try CLUSTER HELP.");
 
-/// The commands that apply to all nodes after `CLUSTER SETTINGS PROPAGATE yes`, even when they are sent directly.
+/// The commands that can apply to all nodes when they are sent directly, and to one after `CLUSTER SETTINGS LOCAL`.
 const PROPAGATED: [&str; 5] = [
     "config|set",
     "acl|setuser",
@@ -96,11 +98,15 @@ pub(super) fn is_nested(call: &NodeCall<'_>) -> bool {
 /// Whether the running command must change all nodes. It must not when it is nested in CLUSTER SETTINGS LOCAL.
 pub(super) fn changes_all_nodes(call: &NodeCall<'_>) -> bool {
     let is_forwarded = call.session.forwarded.is_some();
-    if !PROPAGATED.contains(&call.command.name) {
+    match call.command.name {
+        "config|set" => {
+            is_forwarded || stored(call).is_ok_and(|it| it.get(&propagation_key()).is_some())
+        }
+        // A user that one node has deleted must not return at a failover.
+        name if PROPAGATED.contains(&name) => call.cluster.topology().is_some(),
         // In a group, replication carries the functions to all nodes.
-        return is_forwarded && call.cluster.is_cluster();
+        _ => is_forwarded && call.cluster.is_cluster(),
     }
-    is_forwarded || stored(call).is_ok_and(|stored| stored.get(&propagation_key()).is_some())
 }
 
 /// Runs the request `args` for all nodes. `command` is its name in the command table.
@@ -125,6 +131,9 @@ fn propose(call: &mut NodeCall<'_>, update: SettingsUpdate) -> CommandResult {
     if call.services.persistence().is_loading() {
         return Err(CommandError::LOADING);
     }
+    if !is_nested(call) {
+        accounts::check_not_copied(call, &update)?;
+    }
     call.cluster
         .propose(Change::Settings(update))
         .map(drop)
@@ -132,7 +141,7 @@ fn propose(call: &mut NodeCall<'_>, update: SettingsUpdate) -> CommandResult {
 }
 
 fn set_propagation(call: &mut NodeCall<'_>) -> CommandResult {
-    rights::require(call, &PROPAGATED)?;
+    rights::require(call, &["config|set"])?;
     let value = match call.args.at(3).to_ascii_lowercase().as_slice() {
         b"yes" => Some(SettingValue::Defined(b"yes".to_vec())),
         b"no" => None,

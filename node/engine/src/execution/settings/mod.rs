@@ -6,6 +6,7 @@
 //! serve keys.
 
 mod digest;
+mod edits;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,9 +16,11 @@ use almandine_cluster::topology::{SettingKey, SettingKind, SettingValue, Setting
 use tracing::warn;
 
 use self::digest::Digests;
+use self::edits::StartupEdits;
 use super::Core;
 use super::own_writes::Writer;
 use crate::clients::session::Session;
+use crate::cluster::change::LocalStep;
 use crate::commands::config::Occasion;
 use crate::commands::{CommandResult, settings};
 
@@ -36,6 +39,7 @@ pub(super) struct AppliedSettings {
     checked_ms: i64,
     occasion: Occasion,
     digests: Digests,
+    edits: StartupEdits,
 }
 
 impl AppliedSettings {
@@ -98,6 +102,7 @@ impl AppliedSettings {
             core,
             failed.map(|(key, setting)| (key, &setting.value)).collect(),
         );
+        self.edits.tick(core);
         let digest = self.settings_digest(core);
         if let Some(cluster) = &core.node.cluster {
             cluster.settings.update(|status| {
@@ -177,6 +182,16 @@ impl AppliedSettings {
             )));
         }
         Ok(())
+    }
+}
+
+pub(super) fn run_local_step(core: &mut Core, step: LocalStep) -> CommandResult {
+    let request = OwnedRequest::new([b"CLUSTER".as_slice(), b"SETTINGS"].into_iter());
+    let (mut session, mut out) = (Session::internal(), Vec::new());
+    let mut call = core.call(&settings::COMMAND, request.args(), &mut session, &mut out);
+    match step {
+        LocalStep::Assign(assigned) => settings::password::assign(&call, &assigned),
+        LocalStep::LoadUsers(loaded) => settings::acl_file::install(&mut call, *loaded),
     }
 }
 

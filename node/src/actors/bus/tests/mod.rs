@@ -16,6 +16,7 @@ use super::*;
 use almandine_cluster::duplicates::ProcessId;
 
 mod golden;
+mod passwords;
 mod process_exit;
 mod requests;
 
@@ -61,7 +62,7 @@ struct Node {
 
 fn control_greeting(node: NodeId) -> [u8; GREETING_LEN] {
     let version = ClusterVersion::SUPPORTED;
-    greeting(node, ProcessId([1; 8]), version, Purpose::Control).unwrap()
+    greeting(node, ProcessId([1; 8]), version, Purpose::Control, false).unwrap()
 }
 
 fn settings(node: NodeId) -> BusSettings {

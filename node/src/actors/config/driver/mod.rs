@@ -9,6 +9,7 @@
 //!                                           Reply ──▶ ClusterReply
 //! ```
 
+mod access;
 mod announcements;
 mod bootstrap;
 mod bus;
@@ -52,14 +53,14 @@ use self::discovery::Discovery;
 use self::failover::Demotion;
 use self::import_wait::ImportWait;
 use self::notices::Notices;
+use super::bus_guard::BusGuard;
 use super::links::Links;
 use super::requests::{PendingRequests, Route};
 use super::seeds::SeedFailures;
 use super::{ConfigActor, cluster_view, membership};
 use crate::actors::bus::BusActor;
-use crate::actors::bus::access::Access;
 use crate::actors::bus::codec::Kind;
-use crate::actors::bus::messages::{JoinCluster, Payload, SetAccess, SetNodeId};
+use crate::actors::bus::messages::{JoinCluster, Payload, SetNodeId};
 use crate::actors::failure_detector::FailureDetectorActor;
 use crate::actors::failure_detector::inputs;
 use crate::actors::meta_store::MetaStoreActor;
@@ -80,6 +81,7 @@ pub(super) struct ClusterDriver {
     meta_store: Addr<MetaStoreActor>,
     detector: Addr<FailureDetectorActor>,
     links: Links,
+    guard: BusGuard,
     /// The cluster version that this node announces.
     version: ClusterVersion,
     requests: PendingRequests,
@@ -126,7 +128,7 @@ impl ClusterDriver {
         me: Addr<ConfigActor>,
         machine: Machine,
         meta_store: Addr<MetaStoreActor>,
-        bus: Addr<BusActor>,
+        (bus, guard): (Addr<BusActor>, BusGuard),
         detector: Addr<FailureDetectorActor>,
         version: ClusterVersion,
     ) -> Self {
@@ -141,6 +143,7 @@ impl ClusterDriver {
             cluster: machine.identity().cluster,
             topology: Arc::new(machine.topology().clone()),
             links: Links::new(bus),
+            guard,
             version,
             views: None,
             node,
@@ -221,6 +224,7 @@ impl ClusterDriver {
             self.tick_demotion();
             self.tick_notices();
             self.tick_digest();
+            self.tick_access();
             self.log_import_wait(due);
         }
     }
@@ -249,6 +253,7 @@ impl ClusterDriver {
 
     pub(super) fn reconfigure(&mut self) {
         let params = self.node.params();
+        self.refresh_access();
         self.apply_announced_address();
         self.detect(DetectorEvent::Configure(inputs::settings(&params)));
         self.reconfigure_seeds(&params.cluster_seeds);
@@ -260,11 +265,6 @@ impl ClusterDriver {
     /// A shard's mode can differ from the parameter, so an operator's choice counts even if the parameter had that value.
     pub(super) fn request_ack_mode(&self) {
         self.detect(DetectorEvent::AckModeSet);
-    }
-
-    /// Updates the rules for authenticating peers on the bus.
-    pub(super) fn set_access(&self, access: Access) {
-        self.links.bus().do_send(SetAccess(access));
     }
 
     /// Counts a sent or received message by type, for CLUSTER INFO.
@@ -476,6 +476,7 @@ impl ClusterDriver {
             &mut self.topology,
             Arc::new(self.machine.topology().clone()),
         );
+        self.refresh_access();
         self.log_plan(&previous);
         self.schedule_primary_notices(&previous);
         self.warn_of_lost_settings(&previous);

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use almandine_acl::member;
-use almandine_catalog::params::Params;
 use almandine_cluster::id::NodeId;
+use almandine_engine::cluster::Cluster;
 use almandine_engine::node::Node;
 
 use super::LinkError;
@@ -38,24 +38,27 @@ pub(super) async fn connect(
     }
     let cluster = node.cluster.as_ref();
     let primary = cluster.and_then(|it| it.cluster_view().primary());
-    authenticate(&mut connection, &node.params(), primary).await?;
+    authenticate(&mut connection, node, primary).await?;
     Ok(connection)
 }
 
-/// Logs in with the cluster secret if the other node is a `member` that accepts it, and otherwise with `masterauth`.
+/// Logs in as a member if the other node is a `member` that accepts a proof, and otherwise with `masterauth`.
 pub(super) async fn authenticate(
     connection: &mut Connection,
-    params: &Params,
+    node: &Node,
     member: Option<NodeId>,
 ) -> Result<(), LinkError> {
-    let secret = params.cluster_secret.as_bytes();
-    if let Some(member) = member.filter(|_| !secret.is_empty())
-        && let reply = connection.call(&[b"CLIENT", b"MEMBER"]).await?
-        && let Some(challenge) = reply.strip_prefix('+')
-    {
-        let proof = member::prove(secret, member, challenge.as_bytes());
-        if connection.call(&[b"CLIENT", b"MEMBER", &proof]).await? == "+OK" {
-            return Ok(());
+    let params = node.params();
+    if let Some(member) = member {
+        for secret in member_secrets(node, member) {
+            let reply = connection.call(&[b"CLIENT", b"MEMBER"]).await?;
+            let Some(challenge) = reply.strip_prefix('+') else {
+                break;
+            };
+            let proof = member::prove(&secret, member, challenge.as_bytes());
+            if connection.call(&[b"CLIENT", b"MEMBER", &proof]).await? == "+OK" {
+                return Ok(());
+            }
         }
     }
     let login = auth(params.masteruser.as_bytes(), params.masterauth.as_bytes());
@@ -67,4 +70,19 @@ pub(super) async fn authenticate(
         true => Ok(()),
         false => Err(LinkError::Unauthorized(reply)),
     }
+}
+
+/// Returns the secrets that are worth a proof to `member`. Each wrong one is a failed login in that node's ACL log.
+fn member_secrets(node: &Node, member: NodeId) -> Vec<Vec<u8>> {
+    let params = node.params();
+    if !params.cluster_secret.is_empty() {
+        return vec![params.cluster_secret.as_bytes().to_vec()];
+    }
+    let Some(protection) = node.cluster.as_ref().and_then(Cluster::protection) else {
+        return Vec::new();
+    };
+    if params.masterauth.is_empty() {
+        return protection.secrets_for(member).map(Vec::from).collect();
+    }
+    Vec::from_iter(protection.shared_secrets.get(&member).map(Vec::from))
 }

@@ -42,7 +42,7 @@ pub(in crate::actors) async fn rehearse_link(
         if reply == FULL.trim_end() {
             return Err(LinkError::Refused("it has reached maxclients".to_owned()));
         }
-        login::authenticate(&mut connection, &node.params(), Some(member)).await?;
+        login::authenticate(&mut connection, node, Some(member)).await?;
         let identity = format!("{}:{member}", view.topology.cluster);
         let reply = match ask(&mut connection, node, &identity, users).await? {
             Ok(capabilities) => return Ok(Some(capabilities)),
@@ -73,7 +73,7 @@ pub(in crate::actors) async fn rehearse_standalone(
 ) -> Result<Option<Capabilities>, String> {
     let attempt = async {
         let mut connection = Connection::dial(node, handshakes, primary).await?;
-        login::authenticate(&mut connection, &node.params(), None).await?;
+        login::authenticate(&mut connection, node, None).await?;
         // Any other server gets no digests of this node's passwords.
         let reply = ask(&mut connection, node, "-", Users::Skipped).await?;
         if reply.is_err() {
@@ -120,7 +120,7 @@ pub(in crate::actors) async fn rehearse_source(
 ) -> Result<(), String> {
     let attempt = async {
         let mut connection = Connection::dial(node, handshakes, source).await?;
-        login::authenticate(&mut connection, &node.params(), None).await?;
+        login::authenticate(&mut connection, node, None).await?;
         let reply = connection.replconf("capa", "probes").await?;
         match refusal("REPLCONF", &reply) {
             _ if reply == "+PROBES" => super::source_group::learn(&mut connection, node).await,

@@ -47,7 +47,7 @@ pub(super) async fn relocate(link: &Link) {
         let asked = async {
             let mut connection =
                 Connection::dial(node, &link.handshakes, (&member.host, member.port)).await?;
-            login::authenticate(&mut connection, &node.params(), None).await?;
+            login::authenticate(&mut connection, node, None).await?;
             ask(&mut connection).await
         };
         // REPLICAOF forgets the group, so that this cannot undo an operator's later choice.

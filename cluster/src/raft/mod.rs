@@ -31,11 +31,11 @@ use raft::{Config, RawNode, Ready, SnapshotStatus, StateRole};
 pub(crate) use self::generation::{LogGap, message_version};
 pub(crate) use self::log::Log;
 pub(crate) use self::state::RequestResult;
-use self::state::{Membership, Request, State};
+use self::state::{Membership, Proposal, Request, State};
 pub(crate) use self::validation::InvalidMessage;
 use crate::encoding::{decode, encode};
 use crate::switches::log_max;
-use crate::topology::RaftId;
+use crate::topology::{Change, RaftId};
 
 /// Duration of one tick of the state machines, in milliseconds.
 pub const TICK_MS: u64 = 25;
@@ -97,7 +97,7 @@ pub(crate) struct Progress {
     pub(crate) has_changed: bool,
     /// Whether the Raft membership has changed.
     pub(crate) has_new_members: bool,
-    /// Whether the cluster-wide settings or the databases have changed.
+    /// Whether the cluster-wide settings, the databases or the members' keys have changed.
     pub(crate) has_new_settings: bool,
     /// Whether the only two members have become a primary and its replica.
     pub(crate) has_new_pair: bool,
@@ -470,10 +470,15 @@ impl RaftNode {
                 let revision = state.topology.settings().revision;
                 let databases = state.topology.databases().clone();
                 let was_pair = state.topology.is_pair();
+                let is_key = matches!(
+                    request.proposal,
+                    Proposal::Change(Change::SetMemberKey { .. })
+                );
                 let result = state.apply_request(&request);
                 progress.has_new_pair |= !was_pair && state.topology.is_pair();
                 progress.has_new_settings |= state.topology.settings().revision != revision
-                    || *state.topology.databases() != databases;
+                    || *state.topology.databases() != databases
+                    || is_key;
                 progress.results.extend(result);
                 progress.has_changed = true;
             }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use almandine_catalog::params::Params;
 use almandine_cluster::site::parse_users;
 use almandine_cluster::topology::{SettingKey, SettingKind, SettingValue};
 
@@ -31,13 +32,20 @@ impl AclSnapshot {
         };
         Definitions(roles.chain(users).filter_map(define).collect())
     }
+
+    /// Returns the definitions of a node that has no users and no password.
+    pub fn unconfigured_definitions(&self) -> Definitions {
+        let default = self
+            .user(DEFAULT_USER)
+            .expect("the default user always exists");
+        AclSnapshot::new(&Params::default(), default.commands()).definitions()
+    }
 }
 
 impl Definitions {
-    /// Reads the result of [`Definitions::to_text`], and skips other lines.
-    pub fn from_text(text: &[u8]) -> Definitions {
-        let lines = Vec::from_iter(text.split(|&it| it == b'\n').map(<[u8]>::to_vec));
-        Definitions(parse_users(&lines).collect())
+    /// Reads the lines of [`Definitions::to_text`].
+    pub fn from_lines(lines: &[Vec<u8>]) -> Definitions {
+        Definitions(parse_users(lines).collect())
     }
 
     /// Returns lines in the syntax of an ACL file.
@@ -68,6 +76,18 @@ impl Definitions {
         edited.cloned().collect()
     }
 
+    /// Returns those of these definitions for which `later` has another.
+    #[must_use]
+    pub fn replaced_in(&self, later: &Definitions) -> Definitions {
+        let mut replaced = self.clone();
+        replaced.0.retain(|key, _| {
+            later
+                .rules(key)
+                .is_some_and(|it| Some(it) != self.rules(key))
+        });
+        replaced
+    }
+
     /// Returns these definitions as they would be if the default user had no password.
     #[must_use]
     pub fn without_default_password(&self) -> Definitions {
@@ -79,8 +99,8 @@ impl Definitions {
         result
     }
 
-    /// Returns these definitions with `latest` wherever they still equal `earlier`. Flags and variables outlast a CONFIG
-    /// REWRITE, and are no edit of the file that it has written.
+    /// Returns these definitions with `latest` wherever they still equal `earlier`. A flag that outlasts a CONFIG
+    /// REWRITE, or a file that is rolled back, must not restore a replaced password on all nodes.
     #[must_use]
     pub fn superseded(&self, earlier: &Definitions, latest: &Definitions) -> Definitions {
         let supersede = |(key, value): (&SettingKey, &SettingValue)| {
@@ -89,7 +109,10 @@ impl Definitions {
             else {
                 return (key.clone(), value.clone());
             };
-            let rules = own.combined(&latest, |part| part(&own) == part(&earlier));
+            // Disabling a user again is always safe.
+            let is_old =
+                |part: Part| part(&own) == part(&earlier) && !part(&own).contains(&&b"off"[..]);
+            let rules = own.combined(&latest, is_old);
             (key.clone(), rules.value())
         };
         Definitions(self.0.iter().map(supersede).collect())
@@ -202,10 +225,16 @@ fn needs_no_password(value: &SettingValue) -> bool {
 mod tests {
     use super::*;
 
+    fn from_text(text: &[u8]) -> Definitions {
+        Definitions::from_lines(&Vec::from_iter(
+            text.split(|&it| it == b'\n').map(<[u8]>::to_vec),
+        ))
+    }
+
     fn definitions(rules: &str) -> Definitions {
         match rules {
             "" => Definitions::default(),
-            rules => Definitions::from_text(format!("user app {rules}").as_bytes()),
+            rules => from_text(format!("user app {rules}").as_bytes()),
         }
     }
 
@@ -279,10 +308,10 @@ mod tests {
     #[test]
     fn added_changed_and_removed_definitions_are_edits() {
         let text = b"role r +get\nuser changed on\nuser removed on\nuser same on role=r\n";
-        let before = Definitions::from_text(text);
+        let before = from_text(text);
         assert_eq!(before.to_text(), text);
         let after = b"role r +get\nuser added on\nuser changed off\nuser same on role=r\n";
-        let edited = Definitions::from_text(after).edited_since(&before);
+        let edited = from_text(after).edited_since(&before);
         let names = Vec::from_iter(edited.iter().map(|it| it.name.as_slice()));
         assert_eq!(names, [&b"added"[..], b"changed", b"removed"]);
     }

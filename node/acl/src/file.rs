@@ -1,4 +1,4 @@
-//! Loading and saving of users, in an ACL file or in the config file. A file with any error changes nothing.
+//! Loads users from an ACL file or the config file, and saves the ACL file. A file with any error changes nothing.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -9,9 +9,8 @@ use almandine_catalog::CommandIndex;
 use almandine_catalog::params::conf::{self, ConfError, Location};
 use almandine_catalog::params::directives::AccountKind;
 use almandine_catalog::params::layers::Account;
-use almandine_catalog::params::rewrite::{self, AccountLine};
-use almandine_catalog::params::{Params, PasswordHash, sha256_hex, text};
-use almandine_protocol::quoting;
+use almandine_catalog::params::rewrite;
+use almandine_catalog::params::{Params, sha256_hex, text};
 
 use super::rules::{join_selectors, redact_passwords};
 use super::selector::RuleFormat;
@@ -53,7 +52,7 @@ pub fn apply_password_file(acl: &mut AclSnapshot, params: &Params) {
 }
 
 /// Returns whether `requirepass` is unset or is one of the default user's passwords.
-fn matches_requirepass(acl: &AclSnapshot, params: &Params) -> bool {
+pub(super) fn matches_requirepass(acl: &AclSnapshot, params: &Params) -> bool {
     params.default_password().is_none_or(|password| {
         let user = acl.user(DEFAULT_USER);
         user.is_some_and(|user| !user.is_nopass && user.accepts_password(&password))
@@ -88,7 +87,7 @@ fn from_config(
     }
 }
 
-fn add(
+pub(super) fn add(
     acl: &mut AclSnapshot,
     kind: AccountKind,
     words: &[Vec<u8>],
@@ -368,97 +367,6 @@ pub fn save(params: &Params, acl: &AclSnapshot) -> io::Result<()> {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
     rewrite::save(&path, &Vec::from_iter(lines))
-}
-
-/// Rewrites the config file, including the users unless `aclfile` is set.
-///
-/// # Errors
-/// See [`rewrite::rewrite`].
-pub fn rewrite_configuration(
-    path: &Path,
-    params: &Params,
-    commands: &'static CommandIndex,
-    acl: &AclSnapshot,
-    scope: rewrite::RewriteScope,
-) -> io::Result<()> {
-    let params = with_current_passwords(params, acl);
-    let uses_aclfile = !params.aclfile.is_empty();
-    let lines: Vec<Vec<u8>> = match uses_aclfile {
-        true => Vec::new(),
-        false => acl.lines(RuleFormat::File).collect(),
-    };
-    let implied = AclSnapshot::new(&params, commands);
-    let implied = implied
-        .user(DEFAULT_USER)
-        .map(|user| user.line(RuleFormat::File));
-    let account_lines = lines.iter().map(|line| AccountLine {
-        line: quoted(line),
-        is_implied: Some(line) == implied.as_ref(),
-    });
-    let accounts = rewrite::Accounts {
-        entries: account_lines.collect(),
-        find: &|words| {
-            let canonical = canonical_line(acl, &params, commands, words)?;
-            lines.iter().position(|line| *line == canonical)
-        },
-    };
-    rewrite::rewrite(path, &params, &accounts, scope)
-}
-
-/// Returns `params` without the passwords that a command has taken from the default user.
-pub fn with_current_passwords(params: &Params, acl: &AclSnapshot) -> Params {
-    let (mut current, empty) = (params.clone(), Params::default());
-    let passwords = acl.user(DEFAULT_USER).map_or(&[][..], |it| it.passwords());
-    if !passwords.contains(&PasswordHash::of(params.requirepass_accepted.as_bytes())) {
-        current.requirepass_accepted = empty.requirepass_accepted;
-    }
-    if !matches_requirepass(acl, params) {
-        current.requirepass = empty.requirepass;
-        current.requirepass_sha256 = empty.requirepass_sha256;
-    }
-    // Without a `user` line in either file, the node would start without a password.
-    if let Some(first) = passwords.first()
-        && current.default_password().is_none()
-        && !params.aclfile.is_empty()
-        && !defines_default_user(params)
-    {
-        let hash = first.to_string();
-        let is_set = current.set("requirepass-sha256", &[hash.as_bytes()]);
-        is_set.expect("a hash is a valid value");
-    }
-    current
-}
-
-/// Quotes the words of `line` for the config file.
-fn quoted(line: &[u8]) -> Vec<u8> {
-    let mut text = Vec::new();
-    for (number, word) in line.split(|byte| *byte == b' ').enumerate() {
-        if number > 0 {
-            text.push(b' ');
-        }
-        quoting::write_word(&mut text, word);
-    }
-    text
-}
-
-/// Returns the canonical form of a `user` or `role` directive.
-fn canonical_line(
-    acl: &AclSnapshot,
-    params: &Params,
-    commands: &'static CommandIndex,
-    words: &[Vec<u8>],
-) -> Option<Vec<u8>> {
-    let (word, words) = words.split_first()?;
-    let (name, defaults) = (words.first()?, Defaults::from_params(params, commands));
-    if word.eq_ignore_ascii_case(b"role") {
-        let mut scratch = AclSnapshot::new(params, commands);
-        add(&mut scratch, AccountKind::Role, words, defaults).ok()?;
-        return scratch.role(name).map(|role| role.line(RuleFormat::File));
-    }
-    // Start from the current ACL so that role references resolve.
-    let mut acl = acl.clone();
-    add(&mut acl, AccountKind::User, words, defaults).ok()?;
-    acl.user(name).map(|user| user.line(RuleFormat::File))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@
 //!   login.rs    a connection's auth state         file.rs   users in ACL files and in the config file
 //!   shared.rs   cluster-wide users and roles    absent.rs commands that only other servers have
 //!   member.rs   logins of members                 protection.rs   what members prove without a cluster secret
-//!   definitions.rs   edits of the configured users
+//!   definitions.rs   edits of the configured users      rewrite.rs   users in CONFIG REWRITE
 //! ```
 //!
 //! Before any command handler runs, the engine checks the request with this crate. Requests of unrestricted
@@ -30,6 +30,7 @@ mod log;
 mod login;
 pub mod member;
 mod protection;
+pub mod rewrite;
 mod role;
 mod rules;
 mod selector;

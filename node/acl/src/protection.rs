@@ -19,12 +19,12 @@ pub const PASSWORDS_MAX: usize = 32;
 pub struct Protection {
     /// The result of [`AclSnapshot::member_passwords`].
     pub passwords: Vec<PasswordHash>,
-    /// The secret that this node shares with each member, once both have a key in the Raft log.
+    /// The secret that this node shares with each member that has a key in the Raft log.
     pub shared_secrets: BTreeMap<NodeId, [u8; 32]>,
-    /// The other members that have no key yet.
-    pub keyless: BTreeSet<NodeId>,
-    /// Those of them that were members before this node had a password. They need no credential, so that the nodes can
-    /// get a password, or a release that checks it, one at a time.
+    /// The other members.
+    pub members: BTreeSet<NodeId>,
+    /// Those of them that were members before this node had a password, until both have a key. They need no credential, so
+    /// that the nodes can get a password, or a release that checks it, one at a time.
     pub exempt: BTreeSet<NodeId>,
 }
 
@@ -46,7 +46,7 @@ impl Protection {
 impl fmt::Debug for Protection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut fields = f.debug_struct("Protection");
-        fields.field("keyless", &self.keyless);
+        fields.field("members", &self.members);
         fields.field("exempt", &self.exempt);
         fields.finish_non_exhaustive()
     }

@@ -10,6 +10,8 @@
 //! Linux; the other files say only what differs.
 #![expect(unsafe_code, reason = "wraps the system calls that std lacks")]
 
+#[cfg(unix)]
+mod confinement;
 pub mod fs;
 pub mod net;
 pub mod process;

@@ -163,7 +163,8 @@ fn a_login_outlasts_its_password_on_every_shard_but_not_its_user() {
         .check_contains("AUTH app old", "-WRONGPASS");
     // The third shard has a new user of that name.
     for line in ["ACL DELUSER app", "ACL SETUSER app on >new ~* +@all"] {
-        assert!(!cluster.direct(2).value(line).is_error());
+        let line = format!("CLUSTER SETTINGS LOCAL {line}");
+        assert!(!cluster.direct(2).value(&line).is_error());
     }
     // The write that has run gets its reply before the connection closes.
     client.send_together(&[
@@ -178,11 +179,11 @@ fn a_login_outlasts_its_password_on_every_shard_but_not_its_user() {
 #[test]
 fn a_login_outlasts_a_password_that_another_shard_has_had_only_for_a_moment() {
     let cluster = Deployment::cluster(durable(&[]), 2, 0);
-    let create = "ACL SETUSER app on >old ~* +@all";
+    let create = "CLUSTER SETTINGS LOCAL ACL SETUSER app on >old ~* +@all";
     cluster.direct(0).check(create, "OK");
     let mut client = cluster.connect().after(&["AUTH app old"]);
     let mut other = cluster.direct(1);
-    other.send_together(&[create, "ACL SETUSER app >new <old"]);
+    other.send_together(&[create, "CLUSTER SETTINGS LOCAL ACL SETUSER app >new <old"]);
     assert_eq!([other.receive(), other.receive()], ["OK", "OK"]);
     client.check(&format!("INCR {}", cluster.tag(1)), "1");
 }

@@ -89,6 +89,9 @@ impl Exceptions {
     }
 }
 
+/// Some transcripts lock and unlock the default user. A node that has yet to apply the latter refuses new bus connections.
+const PASSWORD_REMOVED: &str = "Cannot authenticate a peer on the bus";
+
 /// The transcripts expect the default parameters. Their largest values can hold a node up for a long time.
 fn plan() -> Plan {
     durable(&["--ack-mode", "async", "--appendonly", "no"])
@@ -98,7 +101,8 @@ fn plan() -> Plan {
 
 /// Database 0 is on the first shard, which also runs the commands without keys, and the others are on the other two.
 fn start_cluster() -> Deployment {
-    let cluster = Deployment::cluster(plan().args(&["--cluster-databases", "16"]), 3, 0);
+    let mut cluster = Deployment::cluster(plan().args(&["--cluster-databases", "16"]), 3, 0);
+    cluster.nodes.allow_warning(PASSWORD_REMOVED);
     let numbers = Vec::from_iter((0..16).map(|db| db.to_string())).join(" ");
     for numbers in [format!("0 --on {}", cluster.nodes.id(0)), numbers] {
         run(
@@ -113,6 +117,7 @@ fn start_cluster() -> Deployment {
 
 fn start_group() -> Deployment {
     let mut group = Deployment::group(plan());
+    group.nodes.allow_warning(PASSWORD_REMOVED);
     // On a slow host, the largest values hold the replicas up.
     group
         .nodes

@@ -8,6 +8,7 @@ use almandine_tests::resp::Value;
 use super::members::{ask, is_linked, protected_group, wait_until_healthy};
 use crate::fixture::{start_cluster, start_group, with_role};
 
+const OVERRIDDEN: &str = "A cluster-wide setting overrides the edited configuration";
 const FILE: &str = "users.acl";
 const USERS: &str = "user former on >leaked ~* +@all\nuser app on >first ~* +@all\n";
 
@@ -59,13 +60,35 @@ fn a_deleted_user_returns_neither_at_a_failover_nor_from_a_file() {
     assert_eq!(group.call(primary, "ACL DELUSER former"), Value::Integer(1));
     group.call_ok(primary, "ACL SAVE");
     group.kill(primary);
-    let successor = group.wait_for_primary_except(Some(primary));
+    group.wait("a promotion", |it| !with_role(it, "master").is_empty());
+    let successor = with_role(&group, "master")[0];
     assert!(!accepts(&group, successor, "former leaked"));
     group.restart(primary).expect("a restart");
     group.call_ok(successor, "ACL LOAD");
     assert!(!accepts(&group, successor, "former leaked"));
     restart(&mut group, successor);
     wait_for_logins(&group, &["app first"], &["former leaked"]);
+}
+
+#[test]
+fn a_member_closes_the_connections_of_a_user_that_was_deleted_and_created_while_it_lagged() {
+    let mut group = start_group(3, &["--user", "app", "on", ">leaked", "+@all"]);
+    let (primary, replica) = (
+        with_role(&group, "master")[0],
+        with_role(&group, "slave")[0],
+    );
+    let mut client = group.client(replica);
+    assert_eq!(client.line("AUTH app leaked").ok(), Some(Value::ok()));
+    group.freeze(replica);
+    group.wait_for_reply(primary, "ACL SETUSER other", &Value::ok());
+    group.call_ok(primary, "ACL DELUSER app");
+    group.call_ok(primary, "ACL SETUSER app on >new +@all");
+    group.thaw(replica);
+    wait_for_logins(&group, &["app new"], &["app leaked"]);
+    assert!(
+        client.line("PING").is_err(),
+        "the client is still connected"
+    );
 }
 
 #[test]
@@ -113,11 +136,10 @@ fn a_restart_passes_on_an_edit_of_a_cluster_wide_user_unless_a_command_may_be_ne
     restart(&mut group, 0);
     wait_for_logins(&group, &["app third"], &["app second", "added p"]);
 
-    let overridden = "A cluster-wide setting overrides the edited configuration";
-    group.allow_warning(overridden);
+    group.allow_warning(OVERRIDDEN);
     write_users(&group, 1, "user app on >second ~* +@all\n");
     restart(&mut group, 1);
-    group.wait("the warning", |it| it.node(1).log().contains(overridden));
+    group.wait("the warning", |it| it.node(1).log().contains(OVERRIDDEN));
     wait_for_logins(&group, &["app third"], &["app second"]);
 }
 
@@ -147,25 +169,48 @@ fn neither_a_rewritten_configuration_nor_an_old_flag_restores_a_password() {
     ] {
         assert_eq!(ask(&group, 0, password, line), Value::ok(), "{line}");
     }
-    for lines in [
-        &[][..],
-        &[
-            "ACL SETUSER app >temporary",
-            "CONFIG REWRITE",
-            "ACL SETUSER app <temporary",
-        ],
-    ] {
+    group.allow_warning(OVERRIDDEN);
+    let temporary = [
+        "ACL SETUSER app >temporary",
+        "CONFIG REWRITE",
+        "ACL SETUSER app <temporary",
+    ];
+    for (round, lines) in [&[][..], &temporary].into_iter().enumerate() {
         for line in lines {
             assert_eq!(ask(&group, 0, "new", line), Value::ok(), "{line}");
         }
-        group.kill(0);
         group.restart(0).expect("a restart");
-        // The record loses its second part once the node has compared its configuration with it.
-        let record =
-            || fs::read_to_string(group.dir(0).path("nodes.conf.users")).expect("a record");
-        group.wait("the comparison", |_| record().ends_with("\n\n"));
+        group.wait("the warning", |it| {
+            it.node(0).log().matches(OVERRIDDEN).count() > round
+        });
         wait_for_logins(&group, &["new", "app first"], &["old", "app temporary"]);
     }
+}
+
+#[test]
+fn a_file_that_is_rolled_back_restores_no_password() {
+    let mut group = group_with_files();
+    group.allow_warning(OVERRIDDEN);
+    group.call_ok(0, "ACL SETUSER app resetpass >second");
+    group.call_ok(0, "ACL SETUSER former off");
+    group.call_ok(0, "ACL SAVE");
+    write_users(&group, 0, USERS);
+    restart(&mut group, 0);
+    group.wait("the warning", |it| it.node(0).log().contains(OVERRIDDEN));
+    wait_for_logins(&group, &["app second"], &["app first", "former leaked"]);
+}
+
+#[test]
+fn a_member_rewrites_a_password_that_it_knows_by_its_hash_so_that_another_can_replace_it() {
+    let group = start_group(2, &[]);
+    group.call_ok(0, "CONFIG SET requirepass first");
+    wait_for_logins(&group, &["first"], &[]);
+    assert_eq!(ask(&group, 1, "first", "CONFIG REWRITE"), Value::ok());
+    let text = fs::read_to_string(group.dir(1).path("server.conf")).expect("read the file");
+    assert!(
+        text.contains("requirepass-sha256") && !text.contains("user default"),
+        "{text}"
+    );
 }
 
 #[test]

@@ -134,7 +134,7 @@ pub(crate) fn refusal_error(refusal: Refusal) -> CommandError {
         MergeLosesDatabase => "ERR A cluster with whole databases can take only nodes without slots, and cannot join another".into(),
         UnknownHost(address) => format!("ERR Invalid node address specified: {address}"),
         JoinTimedOut => return Cause::ClusterDown.error("The node was not admitted within 20 seconds: joining needs a quorum, and merging two clusters needs all their nodes up and upgraded"),
-        BusUnreachable => "ERR The node is unreachable on its cluster bus port".into(),
+        BusUnreachable => "ERR The node is unreachable on its cluster bus port, or has another password or cluster-secret".into(),
         AlreadyResetting => "ERR A reset is already in progress".into(),
         TooManyChanges => return Cause::TryAgain.error("Too many cluster changes are pending"),
         DiskBehind => return Cause::TryAgain.error("Too many cluster events are waiting for the disk"),

@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, mpsc};
 
-use almandine_acl::{Access, file};
+use almandine_acl::Access;
+use almandine_acl::rewrite::rewrite_configuration;
 use almandine_catalog::params::{Change, Param, Params, TABLE, rewrite as conf};
 use almandine_catalog::{Args, CommandError};
 use almandine_cluster::topology::HOME_REGION;
@@ -284,7 +285,7 @@ pub fn rewrite(call: &mut NodeCall<'_>) -> CommandResult {
         call.services.latest_params(),
         call.services.accounts().acl(),
     );
-    match file::rewrite_configuration(
+    match rewrite_configuration(
         path,
         &params,
         table::index(),

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use almandine_acl::{Accounts, Event};
+use almandine_acl::{Accounts, Definitions, Event};
 use almandine_catalog::params::Params;
 use almandine_cluster::health::{Capabilities, NodeHealth, UserLogins};
 use almandine_cluster::site::Report;
@@ -109,10 +109,7 @@ impl<'a> Services<'a> {
     }
 
     /// See [`configured_users::update`].
-    pub(crate) fn update_configured_users(
-        self,
-        change: impl FnOnce(&mut configured_users::Record),
-    ) {
+    pub(crate) fn update_configured_users(self, change: impl FnOnce(&mut Definitions)) {
         configured_users::update(self.0, change);
     }
 

@@ -137,7 +137,7 @@ impl ClusterWaiters {
 fn with_local_remedy(refusal: Refusal) -> CommandError {
     let error = refusal_error(refusal);
     CommandError::text(format!(
-        "{}. Users and passwords change on all nodes, which needs a quorum; to change only this node, prefix the command with CLUSTER SETTINGS LOCAL",
+        "{}. Users and passwords change on all nodes, which needs a quorum. To change only this node until it restarts, prefix the command with CLUSTER SETTINGS LOCAL, and repeat it without that once the other nodes are back",
         String::from_utf8_lossy(error.text_bytes())
     ))
 }

@@ -1,25 +1,39 @@
 //! The record of the users and roles that a member last read from its configuration, or wrote to it.
 //!
 //! The file `CLUSTER-CONFIG-FILE.users` has a line `aclfile NAME`, and then the definitions in the syntax of an ACL file.
-//! After CONFIG REWRITE, an empty line and the definitions that it has replaced follow. The file exists once the
+//! The definitions that each change has replaced follow, each time after an empty line. The file exists once the
 //! configuration has had an `aclfile`, a user or a password.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use almandine_acl::{AclSnapshot, Definitions};
+use almandine_acl::Definitions;
 use almandine_catalog::params::Params;
 use almandine_storage::formats::disk::replace_file;
 use tracing::warn;
 
 use super::Node;
-use crate::commands::table;
 
-#[derive(Debug, Default, PartialEq, Eq)]
+/// Bounds the file.
+const EARLIER_MAX: usize = 1000;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Record {
     pub(crate) latest: Definitions,
-    /// What the node had read before its first CONFIG REWRITE since it started. Flags can still supply that.
-    pub(crate) before_rewrite: Definitions,
+    /// The definitions that each change has replaced, newest first. A flag or a restored file can supply them again.
+    pub(crate) earlier: Vec<Definitions>,
+}
+
+impl Record {
+    fn advance(&self, latest: Definitions) -> Record {
+        let earlier = [&self.latest].into_iter().chain(&self.earlier);
+        let earlier = earlier.map(|it| it.replaced_in(&latest));
+        let earlier = earlier.filter(|it| *it != Definitions::default());
+        Record {
+            earlier: earlier.take(EARLIER_MAX).collect(),
+            latest,
+        }
+    }
 }
 
 fn path(params: &Params) -> PathBuf {
@@ -39,43 +53,38 @@ pub(crate) fn read(params: &Params) -> io::Result<Option<Record>> {
         text => text?,
     };
     Ok(text.strip_prefix(heading(params).as_bytes()).map(|text| {
-        let end = text.array_windows().position(|it| it == b"\n\n");
-        let (latest, before_rewrite) = text.split_at(end.unwrap_or(text.len()));
+        let lines = Vec::from_iter(text.split(|&it| it == b'\n').map(<[u8]>::to_vec));
+        let mut sections = lines
+            .split(Vec::is_empty)
+            .filter(|it| !it.is_empty())
+            .map(Definitions::from_lines);
         Record {
-            latest: Definitions::from_text(latest),
-            before_rewrite: Definitions::from_text(before_rewrite),
+            latest: sections.next().unwrap_or_default(),
+            earlier: sections.collect(),
         }
     }))
 }
 
-/// Changes the state with which later edits are compared. Call only on the command thread.
-pub(crate) fn update(node: &Node, change: impl FnOnce(&mut Record)) {
+/// Changes the definitions with which later edits are compared. Call only on the command thread.
+pub(crate) fn update(node: &Node, change: impl FnOnce(&mut Definitions)) {
     let Some(cluster) = &node.cluster else {
         return;
     };
     // The edits that the node has started with are settled, or older than this change.
     cluster.settings.update(|it| it.configured_users = None);
-    let (params, unconfigured) = (node.params(), unconfigured());
-    let mut record = read(&params).ok().flatten().unwrap_or_default();
-    change(&mut record);
-    let is_needed =
-        !params.aclfile.is_empty() || record.latest != unconfigured || path(&params).exists();
-    if !is_needed || read(&params).is_ok_and(|it| it.as_ref() == Some(&record)) {
+    let params = node.params();
+    let before = read(&params).ok().flatten().unwrap_or_default();
+    let mut latest = before.latest.clone();
+    change(&mut latest);
+    let is_configured =
+        !params.aclfile.is_empty() || latest != node.accounts.acl().unconfigured_definitions();
+    if latest == before.latest || !(is_configured || path(&params).exists()) {
         return;
     }
-    let (heading, latest, earlier) = (
-        heading(&params),
-        record.latest.to_text(),
-        record.before_rewrite.to_text(),
-    );
-    if let Err(error) = replace_file(
-        &path(&params),
-        &[heading.as_bytes(), &latest, b"\n", &earlier],
-    ) {
+    let record = before.advance(latest);
+    let sections = [&record.latest].into_iter().chain(&record.earlier);
+    let text = Vec::from_iter(sections.map(Definitions::to_text)).join(&b'\n');
+    if let Err(error) = replace_file(&path(&params), &[heading(&params).as_bytes(), &text]) {
         warn!(%error, "Cannot record the configured users; the next ACL LOAD may repeat an earlier edit");
     }
-}
-
-fn unconfigured() -> Definitions {
-    AclSnapshot::new(&Params::default(), table::index()).definitions()
 }

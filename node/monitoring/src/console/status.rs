@@ -161,8 +161,8 @@ fn failovers(members: &Members) -> Vec<Failover> {
 }
 
 impl SlowLogAccess {
-    /// Any argument can hold any data, as those of a script do. A command's declared keys therefore do not decide who
-    /// sees it.
+    /// Any argument can hold any data, as those of a script do. A command's declared keys therefore do not decide which
+    /// viewers see it.
     pub(super) fn of(user: &User) -> SlowLogAccess {
         if !user.may_call(&[b"slowlog", b"get"]) {
             SlowLogAccess::Denied

@@ -69,9 +69,7 @@ impl Access {
 
     /// Returns the secrets that `peer` may use unless both nodes have a password, this node's own first.
     pub(super) fn secrets(&self, peer: NodeId, ip: IpAddr) -> Vec<Vec<u8>> {
-        let accepts_own = self.protection.as_ref().is_none_or(|protection| {
-            protection.exempt.contains(&id::NodeId::new(peer)) && !self.is_remote_and_protected(ip)
-        });
+        let accepts_own = self.protection.is_none() || self.exempts(peer, ip);
         let own = accepts_own.then_some(&self.secret);
         own.into_iter()
             .chain(&self.alternate_secret)
@@ -80,19 +78,27 @@ impl Access {
     }
 
     /// Returns the secrets that `peer` may use if both nodes have a password.
-    pub(super) fn derived_secrets(&self, peer: NodeId) -> Vec<Vec<u8>> {
-        let peer = id::NodeId::new(peer);
-        let secrets = self.protection.iter().flat_map(|it| it.secrets_for(peer));
-        secrets.map(Vec::from).collect()
+    pub(super) fn derived_secrets(&self, peer: NodeId, ip: IpAddr) -> Vec<Vec<u8>> {
+        let secrets = self
+            .protection
+            .iter()
+            .flat_map(|it| it.secrets_for(id::NodeId::new(peer)));
+        let empty = self.exempts(peer, ip).then(Vec::new);
+        secrets.map(Vec::from).chain(empty).collect()
+    }
+
+    fn exempts(&self, peer: NodeId, ip: IpAddr) -> bool {
+        let is_listed = |it: &Arc<Protection>| it.exempt.contains(&id::NodeId::new(peer));
+        self.protection.as_ref().is_some_and(is_listed) && !self.is_remote_and_protected(ip)
     }
 
     /// Returns whether `peer`, which has authenticated with these credentials, may stay connected.
     pub(super) fn admits(&self, peer: NodeId, auth: &PeerAuth) -> bool {
         let peer = id::NodeId::new(peer);
         let is_own = match &self.protection {
-            // A member without a key may learn of a new password only over this link.
+            // A member may learn of a new password or key only over this link.
             Some(protection) => {
-                protection.keyless.contains(&peer)
+                protection.members.contains(&peer)
                     || protection.secrets_for(peer).any(|it| *it == *auth.secret)
             }
             None => self.secret.is_empty() || self.secret == auth.secret,

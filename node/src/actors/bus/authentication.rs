@@ -1,7 +1,7 @@
 //! Proves to a peer, after the greetings, that both nodes know a secret.
 //!
 //! The proof is the tag of the first frame. With a cluster secret, or none, both nodes send that frame at once. Two nodes with
-//! a password do not know which secret they have in common, so the dialler first offers a proof for each of its own:
+//! a password do not know which secret they have in common, so the dialler first offers a proof for each that it has:
 //!
 //! ```text
 //!   dialler  ── [count u8][proof 32]... ──▶  listener
@@ -27,8 +27,8 @@ use super::greeting::{GREETING_LEN, Side, derive_keys, has_password};
 use super::watch::Endpoints;
 use crate::actors::stream::Stream;
 
-/// The passwords, and the secret that two members share.
-const PROOFS_MAX: usize = PASSWORDS_MAX + 1;
+/// The passwords, the secret that two members share, and the empty one of an exempt member.
+const PROOFS_MAX: usize = PASSWORDS_MAX + 2;
 
 /// A connection on which both nodes have sent their greetings.
 pub(super) struct Greeted {
@@ -65,7 +65,7 @@ impl Greeted {
             let own = (!accepted.is_empty()).then_some(access.secret.as_slice());
             return self.send_then_receive(stream, own, &accepted, shared).await;
         }
-        let secrets = access.derived_secrets(self.peer);
+        let secrets = access.derived_secrets(self.peer, self.ip);
         match self.side {
             Side::Dialler => {
                 stream.write_all(&self.offer(&secrets)).await?;

@@ -164,16 +164,14 @@ impl BusGuard {
             .key
             .get_or_insert_with(|| KeyFile::generate(peers.clone().collect()));
         let keys = topology.member_keys();
-        let keyless = BTreeSet::from_iter(peers.filter(|it| !keys.contains_key(it)));
-        // An exemption ends for good, or it would return when the member withdraws its key or joins again.
-        key.earlier_members.retain(|it| keyless.contains(it));
+        let members = BTreeSet::from_iter(peers);
         let is_registered = keys.get(&myself) == Some(&key.public);
+        // An exemption ends for good, or it would return when the member withdraws its key or joins again.
+        key.earlier_members
+            .retain(|it| members.contains(it) && !(is_registered && keys.contains_key(it)));
         let known = std::mem::take(&mut self.shared_secrets);
         let mut shared_secrets = BTreeMap::new();
-        for (&peer, &public) in keys
-            .iter()
-            .filter(|(peer, _)| is_registered && **peer != myself)
-        {
+        for (&peer, &public) in keys.iter().filter(|(peer, _)| **peer != myself) {
             let secret = known.get(&public.0).copied();
             if let Some(secret) = secret.or_else(|| key.shared_secret(public)) {
                 self.shared_secrets.insert(public.0, secret);
@@ -184,7 +182,7 @@ impl BusGuard {
             passwords,
             shared_secrets,
             exempt: key.earlier_members.clone(),
-            keyless,
+            members,
         }
     }
 

@@ -1,7 +1,7 @@
 //! The private key of a member whose bus a password protects.
 //!
-//! The file `CLUSTER-CONFIG-FILE.key` has the 32 bytes of an X25519 key, followed by the IDs of the members that have had no key
-//! since before the node got its password. It exists only while a password protects the bus.
+//! The file `CLUSTER-CONFIG-FILE.key` has the 32 bytes of an X25519 key, followed by the IDs of the members that
+//! need no credential yet. It exists only while a password protects the bus.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use crate::check;
-use crate::process::is_confined_service;
+use crate::confinement::is_confined_service;
 
 const GROUP: u32 = 0o070;
 const OTHERS: u32 = 0o007;

@@ -10,6 +10,7 @@ use std::{fs, io};
 use super::CpuTime;
 pub use super::cgroup::memory_limit;
 use crate::check;
+use crate::confinement::is_confined_service;
 
 /// Adjusts the runtime of a new process. Call it before starting a thread.
 ///
@@ -165,14 +166,6 @@ pub fn run_when_idle() -> io::Result<()> {
         set_policy(libc::SCHED_IDLE)?;
     }
     Ok(())
-}
-
-/// Returns whether the process must avoid the system calls for scheduling and ownership. The seccomp filter of the packaged
-/// systemd units kills a process that makes one. A process cannot inspect its filter, so any service under seccomp counts.
-pub(crate) fn is_confined_service() -> bool {
-    let is_service = std::env::var_os("INVOCATION_ID").is_some();
-    let status = || fs::read_to_string("/proc/self/status").unwrap_or_default();
-    is_service && status().lines().any(|line| line == "Seccomp:\t2")
 }
 
 fn set_policy(policy: libc::c_int) -> io::Result<()> {

@@ -13,11 +13,6 @@ pub(super) fn command_line() -> *mut libc::c_char {
     unsafe { **libc::_NSGetArgv() }
 }
 
-/// There is no systemd.
-pub(crate) fn is_confined_service() -> bool {
-    false
-}
-
 impl CpuTime {
     pub fn of_thread() -> Option<CpuTime> {
         ThreadClock::of_this_thread()?.times()

@@ -1,4 +1,4 @@
-//! The search of another user of the host, who has no password.
+//! Searches for leaks as another user of the host, without a password.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -50,7 +50,7 @@ pub(super) fn save(call: &mut NodeCall<'_>) -> CommandResult {
     let fingerprint = file::fingerprint(call.params);
     call.services.rehearsals().set_acl_file(fingerprint);
     call.services
-        .update_configured_users(|it| it.latest = acl.definitions());
+        .update_configured_users(|it| *it = acl.definitions());
     call.reply.ok();
     Ok(())
 }

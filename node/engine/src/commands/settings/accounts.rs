@@ -11,6 +11,20 @@ use almandine_cluster::topology::{
 
 use crate::commands::{CommandResult, NodeCall, table};
 
+/// Starts the name of the option that is written when a deleted user is created again. A node that applies both changes in
+/// one step would otherwise see a new password, and keep the deleted user's connections open.
+const RECREATED: &[u8] = b"recreated-user:";
+
+pub(super) fn recreation_key(user: &[u8]) -> SettingKey {
+    SettingKind::Option.key(&[RECREATED, user].concat())
+}
+
+/// Returns the user whose new creation `key` marks.
+pub(crate) fn recreated_user(key: &SettingKey) -> Option<SettingKey> {
+    let name = key.name.strip_prefix(RECREATED)?;
+    (key.kind == SettingKind::Option).then(|| SettingKind::User.key(name))
+}
+
 /// Returns this node's users and roles, without its local changes to the cluster-wide ones.
 pub(super) fn current(call: &NodeCall<'_>, stored: &Settings) -> (AclSnapshot, Defaults) {
     let defaults = Defaults::from_params(call.params, table::index());
@@ -64,6 +78,11 @@ pub(crate) fn define(
         update
             .expected
             .insert(key.clone(), stored.get(&key).cloned());
+        let was_deleted = stored.get(&key) == Some(&SettingValue::Deleted);
+        if key.kind == SettingKind::User && was_deleted && value != SettingValue::Deleted {
+            let mark = SettingValue::Defined(Vec::new());
+            update.entries.insert(recreation_key(&key.name), Some(mark));
+        }
         update.entries.insert(key, Some(value));
     }
     Ok(update)

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use almandine_acl::file::{self, apply_password_file};
+use almandine_acl::rewrite::with_current_passwords;
 use almandine_acl::{AclSnapshot, Defaults, Definitions};
 use almandine_catalog::CommandError;
 use almandine_catalog::params::Params;
@@ -77,7 +78,7 @@ pub(crate) fn install(call: &mut NodeCall<'_>, loaded: LoadedUsers) -> CommandRe
     call.services.rehearsals().set_acl_file(loaded.fingerprint);
     if let Some(definitions) = loaded.definitions {
         call.services
-            .update_configured_users(|it| it.latest = definitions);
+            .update_configured_users(|it| *it = definitions);
     }
     disconnect_unauthorized(call, &after);
     Ok(())
@@ -85,20 +86,12 @@ pub(crate) fn install(call: &mut NodeCall<'_>, loaded: LoadedUsers) -> CommandRe
 
 /// Records what CONFIG REWRITE has written, so that the next start does not take it for an edit.
 pub(in crate::commands) fn record_rewrite(call: &NodeCall<'_>, params: &Params, acl: &AclSnapshot) {
-    call.services.update_configured_users(|record| {
-        let is_first = record.before_rewrite == Definitions::default();
+    call.services.update_configured_users(|latest| {
         if params.aclfile.is_empty() {
-            let replaced = std::mem::replace(&mut record.latest, acl.definitions());
-            if is_first {
-                record.before_rewrite = replaced;
-            }
+            *latest = acl.definitions();
         } else if !file::defines_default_user(params) {
-            if is_first {
-                record.before_rewrite.keep_default_user_of(&record.latest);
-            }
-            let written =
-                AclSnapshot::new(&file::with_current_passwords(params, acl), table::index());
-            record.latest.keep_default_user_of(&written.definitions());
+            let written = AclSnapshot::new(&with_current_passwords(params, acl), table::index());
+            latest.keep_default_user_of(&written.definitions());
         }
     });
 }

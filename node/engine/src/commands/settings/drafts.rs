@@ -176,7 +176,7 @@ pub(super) fn unset(call: &mut NodeCall<'_>, stored: &Settings) -> Draft {
         Some((param, _)) if kind == SettingKind::Parameter => kind.key(param.name.as_bytes()),
         _ => kind.key(name),
     });
-    let update = unconditional(keys.map(|key| (key, None)));
+    let mut update = unconditional(keys.map(|key| (key, None)));
     if kind == SettingKind::Role {
         let (acl, _) = accounts::current(call, stored);
         let is_shared = |user| stored.get(&SettingKind::User.key(user)).is_some();
@@ -197,5 +197,10 @@ pub(super) fn unset(call: &mut NodeCall<'_>, stored: &Settings) -> Draft {
             .filter_map(|key| stored.get(key))
             .count(),
     );
+    if kind == SettingKind::User {
+        let marks = call.args.from(4).map(accounts::recreation_key);
+        let marks = marks.filter(|key| stored.get(key).is_some());
+        update.entries.extend(marks.map(|key| (key, None)));
+    }
     Ok(update)
 }

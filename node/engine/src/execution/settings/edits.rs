@@ -34,14 +34,7 @@ impl StartupEdits {
         }
         self.next_proposal_ms = node.uptime_ms() + PROPOSAL_INTERVAL_MS;
         let stored = view.topology.settings();
-        let settle = || {
-            configured_users::update(node, |record| {
-                *record = Record {
-                    latest: Definitions::clone(&configured),
-                    ..Record::default()
-                };
-            });
-        };
+        let settle = || configured_users::update(node, |it| it.clone_from(&configured));
         let record = match configured_users::read(&core.params) {
             Ok(Some(record)) => record,
             // Nothing is known to be an edit, but a password must close a deployment that is open.
@@ -54,8 +47,11 @@ impl StartupEdits {
                 return settle();
             }
         };
-        let current = configured.superseded(&record.before_rewrite, &record.latest);
-        let mut edited = current.edited_since(&record.latest);
+        let mut current = Definitions::clone(&configured);
+        for earlier in &record.earlier {
+            current = current.superseded(earlier, &record.latest);
+        }
+        let mut edited = configured.edited_since(&record.latest);
         edited.retain(|key| stored.get(key).is_some());
         let update = merge(node, &current, &record.latest, stored, edited.iter());
         if !update.entries.is_empty() {
@@ -67,7 +63,7 @@ impl StartupEdits {
         for setting in edited {
             // ACL LOAD would change nothing if the edit is in effect.
             let is_in_effect = |value| {
-                let loaded = current.load(&record.latest, &setting, value);
+                let loaded = configured.load(&record.latest, &setting, value);
                 loaded.is_some_and(|it| Definitions::are_equivalent(&it, value))
             };
             if !stored.get(&setting).is_some_and(is_in_effect) {

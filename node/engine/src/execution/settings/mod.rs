@@ -146,6 +146,16 @@ impl AppliedSettings {
         }
         if !accounts.is_empty() {
             let mut call = core.call(&settings::COMMAND, request.args(), &mut session, &mut out);
+            let recreated = entries
+                .iter()
+                .filter_map(|(key, _)| settings::accounts::recreated_user(key));
+            let is_due = |user: &SettingKey| accounts.iter().any(|(key, _)| *key == user);
+            let recreated = Vec::from_iter(recreated.filter(is_due));
+            // At startup, every entry is due, and the users are already those of the log.
+            if self.occasion == Occasion::Request {
+                let deletions = recreated.iter().map(|key| (key, &SettingValue::Deleted));
+                settings::apply_accounts(&mut call, &Vec::from_iter(deletions));
+            }
             failures.extend(settings::apply_accounts(&mut call, &accounts));
         }
         for (key, _) in entries {

@@ -86,11 +86,11 @@ fn a_node_without_a_password_is_admitted_only_as_an_earlier_member() {
     run(async {
         let earlier = BTreeSet::from([id::NodeId::new(B)]);
         let start = || {
-            let (keyless, exempt) = (earlier.clone(), earlier.clone());
+            let (members, exempt) = (earlier.clone(), earlier.clone());
             protected(
                 A,
                 Protection {
-                    keyless,
+                    members,
                     exempt,
                     ..protection(&["p"])
                 },

@@ -4,7 +4,7 @@ use std::alloc::Layout;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use almandine_acl::file;
+use almandine_acl::rewrite::rewrite_configuration;
 use almandine_catalog::CommandError;
 use almandine_catalog::params::kind::memory;
 use almandine_catalog::params::rewrite::RewriteScope;
@@ -113,7 +113,7 @@ pub(super) fn rewrite_all(call: &mut NodeCall<'_>) -> CommandResult {
         call.services.latest_params(),
         call.services.accounts().acl(),
     );
-    file::rewrite_configuration(path, &params, table::index(), &acl, RewriteScope::All)
+    rewrite_configuration(path, &params, table::index(), &acl, RewriteScope::All)
         .map_err(|error| failed(&error))?;
     call.reply.ok();
     Ok(())

@@ -56,6 +56,7 @@ use almandine_cluster::refusal::Refusal;
 use almandine_engine::cluster::change::ClusterChange;
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::{Effect, PersistenceRequest};
+use almandine_storage::formats::meta_store::MetaStore;
 
 use self::bus_guard::BusGuard;
 use self::driver::ClusterDriver;
@@ -164,13 +165,7 @@ impl ConfigActor {
         let topology = Arc::new(machine.topology().clone());
         let guard = BusGuard::new(&self.node, machine.identity().node, &topology, key_file);
         let me = ctx.address();
-        let arbiter = Arbiter::new();
-        let reply_to = me.clone().recipient::<Persisted>();
-        let exit_guard = ExitGuard::new(Child::MetaStore, self.parent.clone());
-        let meta_store = MetaStoreActor::start_in_arbiter(&arbiter.handle(), move |_| {
-            MetaStoreActor::new(meta_store, reply_to, exit_guard)
-        });
-        self.meta_store_arbiter = Some(arbiter);
+        let meta_store = self.start_meta_store(meta_store, me.clone().recipient());
         let settings = BusSettings {
             version,
             ..self.bus_settings(&machine, guard.access())
@@ -224,6 +219,18 @@ impl ConfigActor {
             me.with_driver(ClusterDriver::announce_to_all);
         });
         self.resolve_seeds(ctx.address());
+    }
+
+    fn start_meta_store(
+        &mut self,
+        store: MetaStore,
+        reply_to: Recipient<Persisted>,
+    ) -> Addr<MetaStoreActor> {
+        let arbiter = self.meta_store_arbiter.insert(Arbiter::new());
+        let exit_guard = ExitGuard::new(Child::MetaStore, self.parent.clone());
+        MetaStoreActor::start_in_arbiter(&arbiter.handle(), move |_| {
+            MetaStoreActor::new(store, reply_to, exit_guard)
+        })
     }
 
     fn tick(&mut self, ctx: &mut Context<Self>) {

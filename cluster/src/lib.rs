@@ -20,7 +20,6 @@
 //!   machine/      the state machine that is drawn above
 //!   bus/          the messages between nodes; detects two processes with one node ID
 //!   site/         a standby site: pairing, lag and planned switches
-//!   health/       the verdict on a deployment, its defects and its incidents
 //!   failover/     a second, time-driven state machine: failure detection, leases and replica promotion
 //!   planner/      the next steps toward the numbers of shards and replicas set with CLUSTER LAYOUT
 //!   raft/         the Raft log, and its records in the metadata store
@@ -29,8 +28,7 @@
 //!   nodes_conf/   reads and writes the cluster configuration file of Redis
 //!   view/         the cluster as a node presents it to clients and operators
 //!   topology/     the replicated state, its changes, and the reasons to refuse one
-//!   primitives/   IDs, slots, locations, cluster versions and encodings
-//!   mutations/    deliberate faults that the simulators must detect
+//!   primitives/   IDs, slots, locations, cluster versions, encodings, and the bugs that the simulators plant
 //! ```
 //!
 //! Architecture invariant: `cluster` uses no clock, RNG, file, socket or actor. Events carry time and randomness as
@@ -41,9 +39,7 @@ pub mod bootstrap;
 mod bus;
 pub mod driver;
 pub mod failover;
-pub mod health;
 pub mod machine;
-mod mutations;
 pub mod nodes_conf;
 pub mod planner;
 mod primitives;
@@ -55,10 +51,8 @@ pub mod view;
 
 pub use self::bus::{duplicates, frame};
 pub use self::driver::{dataset, switchover_offer};
-pub use self::health::{defect, incident};
-pub use self::mutations::{planted, switches};
 use self::primitives::{encoding, id_generator, named_fields};
-pub use self::primitives::{id, location, slot, version};
+pub use self::primitives::{id, location, planted, slot, version};
 pub use self::provenance::replication_ids;
 pub use self::raft::record;
 pub use self::topology::refusal;

@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
-pub(crate) use almandine_cluster::health::list;
+pub(crate) use almandine_health::list;
 use anyhow::{Result, ensure};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
@@ -80,7 +80,7 @@ pub(crate) fn seconds(ms: u64) -> String {
 
 /// Formats a count of a noun that has a regular plural, such as `1,024 slots`.
 pub(crate) fn count(number: impl TryInto<u64>, noun: &str) -> String {
-    almandine_cluster::health::count(number.try_into().unwrap_or(u64::MAX), noun)
+    almandine_health::count(number.try_into().unwrap_or(u64::MAX), noun)
 }
 
 /// What a progress bar counts.

@@ -29,11 +29,11 @@ pub use self::seeds::Seeds;
 use crate::frame::{Body, Frame, Hello};
 use crate::id::{ClusterId, NodeId};
 use crate::machine::{self, Machine};
+use crate::planted::Bug;
 use crate::provenance::Provenance;
 use crate::refusal::Obstacle;
 use crate::replication_ids::History;
 use crate::slot::SlotSet;
-use crate::switches::{Rule, test_disables};
 use crate::topology::{Change, Homes};
 
 /// Ticks for which an empty node collects greetings before it joins another empty node (200 ms).
@@ -152,7 +152,7 @@ impl Bootstrap {
         if identity.group.is_none() || is_formed {
             return false;
         }
-        if test_disables(Rule::NewGroupsAwaitSeeds) {
+        if Bug::IgnoredSeeds.is_planted() {
             return topology.members().len() <= self.seeds.count() / 2;
         }
         let is_listening = self.seeds.count() == 1 && self.age < SINGLE_SEED_LISTEN_TICKS;
@@ -502,7 +502,7 @@ fn forward(Greeting { frame, source_ip }: Greeting) -> Effect {
 /// Returns the `HoldsKeys` event that precedes every forwarded greeting, so that the state machine never uses a stale
 /// flag.
 fn holds_keys_event(data: &LocalData) -> Effect {
-    let holds_keys = data.holds_keys && !test_disables(Rule::JoinersHaveNoKeys);
+    let holds_keys = data.holds_keys && !Bug::JoinWithKeys.is_planted();
     Effect::Forward(machine::Event::HoldsKeys(holds_keys))
 }
 

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::id::NodeId;
-use crate::switches::{Rule, test_disables};
+use crate::planted::Bug;
 
 /// Maximum number of tracked duplicates; the oldest is evicted first.
 const KNOWN_MAX: usize = 256;
@@ -58,7 +58,7 @@ impl Duplicates {
         process: ProcessId,
         route: Route,
     ) -> Admission {
-        if test_disables(Rule::DuplicatesAreRefused) {
+        if Bug::AdmittedDuplicate.is_planted() {
             return Admission::Accept;
         }
         if route == Route::Other && self.known.contains(&(node, process)) {

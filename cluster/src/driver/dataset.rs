@@ -6,9 +6,9 @@
 
 use crate::failover::{DataState, Position};
 use crate::id::NodeId;
+use crate::planted::Bug;
 pub use crate::provenance::{Lineage, LoadedSnapshot, Provenance};
 use crate::replication_ids::{History, Id};
-use crate::switches::{Rule, test_disables};
 use crate::topology::{MirrorState, Role, Shard, Topology};
 
 /// How much of its data a node has in memory.
@@ -148,7 +148,7 @@ impl Dataset {
             position,
             is_linked: observed.activity == Activity::Replicating,
             is_complete: observed.contents == Contents::Complete
-                && (is_valid || test_disables(Rule::ReplicasSyncFirst)),
+                && (is_valid || Bug::UnsyncedSuccessor.is_planted()),
             priority: if is_candidate { observed.priority } else { 0 },
         };
         (state, changed)
@@ -230,7 +230,7 @@ impl Divergence {
     /// shares with it.
     pub fn of(offset: u64, common: Option<u64>) -> Divergence {
         match common {
-            _ if test_disables(Rule::ReplacedDataIsKept) => Divergence::None,
+            _ if Bug::IgnoredDivergence.is_planted() => Divergence::None,
             Some(common) if common >= offset => Divergence::None,
             Some(from) => Divergence::Suffix { from },
             None => Divergence::Dataset,

@@ -11,7 +11,7 @@ use super::{
     LocalView, Position, Stage,
 };
 use crate::id::{NodeId, ShardId};
-use crate::switches::{Rule, test_disables};
+use crate::planted::Bug;
 
 /// Number of recent ping cycles for which grants are still accepted.
 const CYCLES_MAX: usize = 64;
@@ -185,9 +185,7 @@ impl Lease {
             (_, None) => Some(Reason::Recovering),
             _ if health.is_stepping_down() => Some(Reason::Impaired),
             (_, Some(data))
-                if !data.is_complete
-                    && !is_accepted
-                    && !test_disables(Rule::PrimariesHaveCompleteData) =>
+                if !data.is_complete && !is_accepted && !Bug::IncompletePrimary.is_planted() =>
             {
                 Some(Reason::Incomplete)
             }
@@ -421,7 +419,7 @@ impl Lease {
         if local.is_in_every_quorum() {
             // An entry that demotes this node is in its log, so the other voter may already have committed it.
             if log_view.pending_demotions.contains(&local.id())
-                && !test_disables(Rule::PendingDemotionStopsPrimary)
+                && !Bug::IgnoredDemotion.is_planted()
             {
                 return Authority::Denied(Reason::Unconfirmed);
             }
@@ -435,11 +433,11 @@ impl Lease {
             };
         }
         let granted_until = |voter: NodeId| state.granted.get(&voter).copied();
-        let until = match test_disables(Rule::LeasesNeedMajorities) {
+        let until = match Bug::MinorityLease.is_planted() {
             true => log_view.voter_sets.all().filter_map(granted_until).max(),
             false => log_view.voter_sets.quorum_time(granted_until),
         };
-        let until = match (until, test_disables(Rule::LeasesExpire)) {
+        let until = match (until, Bug::EndlessLease.is_planted()) {
             (Some(_), true) => u64::MAX,
             (until, _) => until.unwrap_or(0),
         };
@@ -494,13 +492,13 @@ impl Lease {
         assert!(
             until <= now + LEASE_MAX_MS
                 || local.is_in_every_quorum()
-                || test_disables(Rule::LeasesExpire),
+                || Bug::EndlessLease.is_planted(),
             "a primary that others can replace holds its lease for a bounded time"
         );
         assert!(
             local.data().is_some_and(|data| data.is_complete)
                 || self.is_data_accepted()
-                || test_disables(Rule::PrimariesHaveCompleteData),
+                || Bug::IncompletePrimary.is_planted(),
             "a primary serves incomplete data only once no better copy is expected"
         );
     }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Failover, Impairment, Stage, Status};
 use crate::id::{NodeId, ShardId};
-use crate::switches::{Rule, test_disables};
+use crate::planted::Bug;
 use crate::topology::{AckMode, Shard};
 use crate::view::{HomeWait, Verdict};
 
@@ -70,7 +70,7 @@ impl Failover {
             spare_voters: self.detector.spare_voters(&self.local),
             has_been_redundant: self.monitor.has_been_redundant
                 || is_small
-                || test_disables(Rule::ReadinessNeedsQuorum),
+                || Bug::EarlyReadiness.is_planted(),
             lacks_primary: own_shard.is_some_and(|(shard, _)| !self.is_served(shard, now)),
             is_isolated: self.health.impairment == Some(Impairment::Isolated)
                 && self.in_sync.lacks_min_insync(),

@@ -22,7 +22,6 @@ use super::{
 };
 use crate::id::{NodeId, ShardId};
 use crate::planted::Bug;
-use crate::switches::{Rule, test_disables};
 use crate::topology::{AckMode, Shard};
 use crate::view::{OVERDUE_PRIMARY, Verdict};
 
@@ -185,7 +184,7 @@ impl Failover {
                 .insert(primary, FenceEntry { until, ..requested });
             assert!(
                 self.grants.expires_at(primary).is_none_or(|at| at <= now)
-                    || test_disables(Rule::FencesOutlastLeases),
+                    || Bug::EarlyFence.is_planted(),
                 "a voter confirms a fence only after its last grant has expired"
             );
             assert!(
@@ -349,7 +348,7 @@ impl Failover {
             log_view
                 .voter_sets
                 .is_majority(|voter| failover.fenced.contains(&voter))
-                || (test_disables(Rule::FencesNeedMajorities) && !failover.fenced.is_empty())
+                || (Bug::MinorityFence.is_planted() && !failover.fenced.is_empty())
         });
         if failover.proposed_at.is_some() || !is_fenced {
             return;
@@ -410,7 +409,7 @@ impl Failover {
         assert!(
             is_complete
                 || (shard.ack_mode == AckMode::Async && self.fresh_report(primary, now).is_none())
-                || test_disables(Rule::PrimariesHaveCompleteData),
+                || Bug::IncompletePrimary.is_planted(),
             "incomplete data replaces only an absent primary, and never in durable mode"
         );
     }
@@ -499,7 +498,7 @@ impl Failover {
             && self.fresh_report(primary, now).is_some_and(|theirs| {
                 theirs.is_complete && theirs.position.offset > data.position.offset
             });
-        let must_wait = !test_disables(Rule::PrimariesHaveCompleteData)
+        let must_wait = !Bug::IncompletePrimary.is_planted()
             && self.awaits_better_copy((id, shard), (node, data), &eligible, now);
         (!primary_is_ahead && !must_wait).then_some(node)
     }
@@ -514,7 +513,7 @@ impl Failover {
         if shard.ack_mode == AckMode::Async && self.standings.runs_earlier_release(shard.primary) {
             return self.may_replace_earlier_release(shard, node, data, now);
         }
-        let is_complete = data.is_complete || test_disables(Rule::PrimariesHaveCompleteData);
+        let is_complete = data.is_complete || Bug::IncompletePrimary.is_planted();
         let has_data = match (is_complete, shard.ack_mode) {
             (true, _) => {
                 is_recent(shard, node, data) || self.was_recently_current(shard, node, data)

@@ -11,7 +11,6 @@ use super::lease_length::with_drift;
 use super::{Claim, Failover, LEASE_MAX_MS, LEASE_MS, LogView, Message, Pong, SeqNo, VoterSets};
 use crate::id::{NodeId, ShardId};
 use crate::planted::Bug;
-use crate::switches::{Rule, test_disables};
 use crate::topology::Role;
 
 #[derive(Debug, Clone, Copy)]
@@ -90,10 +89,9 @@ impl Grants {
         now: u64,
     ) -> bool {
         let is_taken = |grant: &Grant| {
-            grant.holder != holder && now < grant.until && !test_disables(Rule::LeasesAreExclusive)
+            grant.holder != holder && now < grant.until && !Bug::SharedLease.is_planted()
         };
-        let is_starting =
-            now < self.startup_wait_until() && !test_disables(Rule::RestartsDelayGrants);
+        let is_starting = now < self.startup_wait_until() && !Bug::ForgottenGrant.is_planted();
         if is_starting || self.grants.get(&shard).is_some_and(is_taken) {
             return false;
         }
@@ -108,7 +106,7 @@ impl Grants {
         let before = self.grants.insert(shard, Grant { holder, until });
         assert!(
             before.is_none_or(|it| it.holder == holder || it.until <= now)
-                || test_disables(Rule::LeasesAreExclusive),
+                || Bug::SharedLease.is_planted(),
             "a voter's grants of one shard to two nodes do not overlap"
         );
         self.shards_of.entry(holder).or_default().insert(shard);
@@ -125,10 +123,8 @@ impl Grants {
     /// Returns whether all grants to `holder` have expired.
     pub(super) fn has_expired(&self, holder: NodeId, now: u64) -> bool {
         let is_held = |grant: &Grant| now < grant.until;
-        let is_starting =
-            now < self.startup_wait_until() && !test_disables(Rule::RestartsDelayGrants);
-        (!is_starting && !self.held_by(holder).any(is_held))
-            || test_disables(Rule::FencesOutlastLeases)
+        let is_starting = now < self.startup_wait_until() && !Bug::ForgottenGrant.is_planted();
+        (!is_starting && !self.held_by(holder).any(is_held)) || Bug::EarlyFence.is_planted()
     }
 
     /// Returns when [`Grants::has_expired`] becomes true if nothing else changes.

@@ -30,7 +30,7 @@ use super::readmission::{Failure, Readmission};
 use super::retention::Retention;
 use super::{Detector, Effect, LocalView, Message, Stage};
 use crate::id::{ClusterId, NodeId, ShardId};
-use crate::switches::{Rule, test_disables};
+use crate::planted::Bug;
 use crate::topology::{AckMode, Change, InSync, Role, Shard, Topology};
 use crate::view::Verdict;
 
@@ -234,7 +234,7 @@ impl InSyncTracker {
         if self.detect_own_removal(own.as_ref())
             || id != self.state.as_ref().map(|state| state.shard)
         {
-            if !test_disables(Rule::DemotionAbandonsWrites) {
+            if !Bug::LateAcknowledgement.is_planted() {
                 local.emit(Effect::AbandonPendingWrites);
             }
             let before =
@@ -246,7 +246,7 @@ impl InSyncTracker {
                 local.emit(Effect::AwaitReplicas(BTreeSet::new()));
             }
         }
-        let is_starting = !self.has_been_current && !test_disables(Rule::RestartsAwaitAllReplicas);
+        let is_starting = !self.has_been_current && !Bug::ForgottenProposal.is_planted();
         self.has_been_current |= local.is_current();
         if is_starting && let Some(forgotten) = Retention::new(local.id(), local) {
             self.retention = Some(forgotten.passive());

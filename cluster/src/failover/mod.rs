@@ -107,7 +107,7 @@ use self::standing::Standings;
 use self::step_down::Health;
 use self::switchover::{Requester, Switchovers, WritePause};
 use crate::id::NodeId;
-use crate::switches::{Rule, test_disables};
+use crate::planted::Bug;
 use crate::topology::Topology;
 use crate::view::Peer;
 
@@ -283,7 +283,7 @@ impl Failover {
             Event::LinkLost { node } => {
                 self.detector.link_lost(node, now.ms);
                 self.switchovers.forget_pause_position(node);
-                if test_disables(Rule::LostLinksProveNothing) {
+                if Bug::AssumedExit.is_planted() {
                     self.on_process_exited(node);
                 }
             }

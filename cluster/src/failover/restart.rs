@@ -10,7 +10,6 @@
 use super::{DataState, Detector, LocalView};
 use crate::id::{NodeId, ShardId};
 use crate::planted::Bug;
-use crate::switches::{Rule, test_disables};
 use crate::topology::{AckMode, Shard};
 
 /// Interval between proposals of the same promotion.
@@ -31,7 +30,7 @@ impl Restart {
     /// nothing.
     pub(super) fn new(incarnation: u64) -> Restart {
         Restart {
-            is_verified: incarnation <= 1 || test_disables(Rule::RestartsCompareOffsets),
+            is_verified: incarnation <= 1 || Bug::UncomparedOffset.is_planted(),
             proposed_at: None,
             after_cycle: 0,
         }
@@ -104,8 +103,7 @@ pub(super) fn is_recent(shard: &Shard, replica: NodeId, data: DataState) -> bool
     match shard.ack_mode {
         AckMode::Durable => shard.in_sync.contains(&replica),
         AckMode::Async => {
-            let has_synced =
-                data.position.epoch == shard.epoch || test_disables(Rule::SyncsMatchPrimary);
+            let has_synced = data.position.epoch == shard.epoch || Bug::OutdatedSync.is_planted();
             has_synced && (!shard.is_stale(replica) || Bug::IgnoredStaleness.is_planted())
         }
     }

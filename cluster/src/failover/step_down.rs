@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::restart::is_recent;
 use super::{DataState, Failover, Message, RETRY_MS, Stage};
 use crate::id::NodeId;
-use crate::switches::{Rule, test_disables};
+use crate::planted::Bug;
 use crate::topology::{AckMode, Shard};
 
 /// A longer gap between two observations means that the whole process was paused, which is not an impairment.
@@ -173,7 +173,7 @@ impl Failover {
         if !is_due
             || !self.lease.can_claim()
             || !self.reaches_quorum()
-            || test_disables(Rule::ImpairedPrimariesStepDown)
+            || Bug::SkippedStepDown.is_planted()
         {
             return None;
         }

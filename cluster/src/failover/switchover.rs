@@ -15,8 +15,8 @@ use super::{
     SwitchoverState,
 };
 use crate::id::{NodeId, ShardId};
+use crate::planted::Bug;
 use crate::refusal::Refusal;
-use crate::switches::{Rule, test_disables};
 use crate::topology::Role;
 use crate::view::Verdict;
 
@@ -420,7 +420,7 @@ impl Failover {
         let Some(request) = &mut self.switchovers.request else {
             return;
         };
-        if data.is_none() && !test_disables(Rule::SwitchoversCatchUp) {
+        if data.is_none() && !Bug::EarlySwitchover.is_planted() {
             // The primary may have restarted and resumed writes, so request its position again.
             request.target = None;
         }
@@ -429,8 +429,7 @@ impl Failover {
             let is_same_stream =
                 |epoch| epoch == target.epoch || (is_own(epoch) && is_own(target.epoch));
             let has_all = |at: Position| is_same_stream(at.epoch) && at.offset >= target.offset;
-            data.is_some_and(|data| has_all(data.position))
-                || test_disables(Rule::SwitchoversCatchUp)
+            data.is_some_and(|data| has_all(data.position)) || Bug::EarlySwitchover.is_planted()
         };
         if request.target.is_some_and(has_caught_up) && !request.is_proposed {
             request.is_proposed = true;

@@ -8,12 +8,12 @@ use super::placement::RaftRole;
 use super::{Effect, admission};
 use crate::frame::{Body, ClusterSummary, Frame, Hello, VERSION};
 use crate::id::{ClusterId, NodeId, ShardId};
+use crate::planted::Bug;
 use crate::raft::state::{JoinRequest, Membership};
 use crate::raft::{LogGap, RaftNode, ReadyBatch};
 use crate::record::{Generation, Identity, Joining, Takeover};
 use crate::refusal::{Obstacle, Refusal};
 use crate::slot::SlotSet;
-use crate::switches::{Rule, test_disables};
 use crate::topology::{Address, Applied, Member, RaftId, Role, Shard, Topology};
 
 /// The identity and the log are replaced together, so every frame carries the cluster and generation of its log.
@@ -328,7 +328,7 @@ impl LocalNode {
         ClusterSummary {
             members: u32::try_from(topology.members().len()).unwrap_or(u32::MAX),
             holds_data: has_slots || has_keys,
-            precedence: if has_slots && has_keys && !test_disables(Rule::KeysKeepTheirSlots) {
+            precedence: if has_slots && has_keys && !Bug::SurrenderedSlots.is_planted() {
                 u64::MAX
             } else {
                 shard.map_or(0, |shard| shard.epoch)
@@ -380,7 +380,7 @@ impl LocalNode {
     pub(super) fn taken_slots(&self, request: &JoinRequest) -> SlotSet {
         if request.slots.is_empty()
             || self.identity.group.is_some()
-            || test_disables(Rule::KeysKeepTheirSlots)
+            || Bug::SurrenderedSlots.is_planted()
         {
             return SlotSet::default();
         }

@@ -9,10 +9,10 @@ use super::proposals::Proposer;
 use super::{LocalNode, Machine};
 use crate::frame::Body;
 use crate::id::NodeId;
+use crate::planted::Bug;
 use crate::raft::state::{JoinRequest, Membership, Proposal, Request};
 use crate::raft::{Message, RaftNode};
 use crate::record::Generation;
-use crate::switches::{Rule, test_disables};
 use crate::topology::{Admission, Change, Layout, RaftId};
 
 /// Interval between notifications to members that do not replicate the log yet (1 s).
@@ -257,7 +257,7 @@ impl Machine {
             None if !self.local.taken_slots(&request).is_empty() => self.refuse_slots(&request),
             None if self.pairs_by_location(&request) => return true,
             _ => {
-                let raft_id = match known.filter(|_| test_disables(Rule::RaftIdsAreFresh)) {
+                let raft_id = match known.filter(|_| Bug::ReusedRaftId.is_planted()) {
                     Some((_, old)) => old,
                     None => self.topology().next_raft_id(),
                 };

@@ -15,10 +15,10 @@ use super::store::StoreState;
 use super::{LocalNode, Machine};
 use crate::frame::{Body, Merge};
 use crate::id::{ClusterId, NodeId};
+use crate::planted::Bug;
 use crate::record::Joining;
 use crate::refusal::Refusal;
 use crate::slot::SLOTS;
-use crate::switches::{Rule, test_disables};
 use crate::topology::{Role, Topology};
 
 /// The progress of the other members of a moving cluster.
@@ -55,7 +55,7 @@ impl MergeProgress {
         }
         let topology = local.topology();
         if let Some(Role::Replica(shard)) = topology.role(myself)
-            && !test_disables(Rule::PrimariesMoveFirst)
+            && !Bug::ReplicaMovesFirst.is_planted()
         {
             // The first member of a shard to arrive becomes its primary.
             let primary = *self.arrived.get(&topology.shards().get(&shard)?.primary)?;
@@ -72,8 +72,8 @@ impl MergeProgress {
         // A member without slots could complete the other cluster's layout, which would give all slots to empty nodes.
         let may_be_first = topology.shards().owned().is_empty()
             || own_shard.is_some_and(|shard| !shard.slots.is_empty())
-            || test_disables(Rule::SlotOwnersMoveFirst)
-            || test_disables(Rule::PrimariesMoveFirst);
+            || Bug::SpareMovesFirst.is_planted()
+            || Bug::ReplicaMovesFirst.is_planted();
         ((are_frozen && may_be_first) || !self.arrived.is_empty()).then(|| via.clone())
     }
 }

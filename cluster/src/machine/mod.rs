@@ -96,14 +96,14 @@ use self::tick_rate::TickRate;
 use crate::frame::{Body, Frame};
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::id_generator::IdGenerator;
+use crate::planted::Bug;
 use crate::provenance::Provenance;
 pub use crate::raft::TICK_MS;
 use crate::raft::state::State;
 pub use crate::raft::state::{JoinRequest, Proposal, Request, RequestSeq};
-use crate::raft::{InvalidMessage, RaftNode};
+use crate::raft::{COMPACT_ABOVE, InvalidMessage, RaftNode};
 use crate::record::{self, Damaged, Generation, Identity, LocalState, Records};
 use crate::refusal::Refusal;
-use crate::switches::{Rule, test_disables};
 use crate::topology::{Address, Admission, Kind, Layout, Topology};
 
 /// The retry interval (200 ms), and the timeout of a client's request (5 s).
@@ -133,6 +133,8 @@ pub struct Machine {
     // Persisted state.
     local: LocalNode,
     local_state: LocalState,
+    /// The number of entries above which the log is compacted.
+    compact_above: usize,
 
     // Input and output.
     inbox: Inbox,
@@ -190,7 +192,7 @@ impl Machine {
             Some(_) => topology.assign_all_slots(identity.node),
             None => topology.set_layout(options.layout),
         }
-        if !options.has_seeds || test_disables(Rule::KeysKeepTheirSlots) {
+        if !options.has_seeds || Bug::SurrenderedSlots.is_planted() {
             topology.apply_layout();
         }
         let state = State::new(topology);
@@ -238,6 +240,7 @@ impl Machine {
         let mut machine = Machine {
             local: LocalNode::new(identity, raft),
             local_state,
+            compact_above: COMPACT_ABOVE,
             inbox: Inbox::default(),
             store: StoreState::new(entries, local_state),
             tick_rate: TickRate::default(),
@@ -260,6 +263,11 @@ impl Machine {
         };
         machine.departure.record_own_role(&machine.local);
         machine
+    }
+
+    /// Changes the length at which the log is compacted, so that a short simulation sends snapshots too.
+    pub fn compact_above(&mut self, entries: usize) {
+        self.compact_above = entries;
     }
 
     pub fn identity(&self) -> &Identity {
@@ -441,8 +449,8 @@ impl Machine {
         if is_same_cluster {
             self.compare_generations(&frame, source_ip);
         }
-        let is_same_generation = frame.generation == self.identity().generation
-            || test_disables(Rule::GenerationsAreIsolated);
+        let is_same_generation =
+            frame.generation == self.identity().generation || Bug::MixedGenerations.is_planted();
         let is_ours = is_same_cluster && is_same_generation && !self.local.is_superseded();
         match frame.body {
             Body::Hello(hello) => self.on_hello(frame.from, frame.cluster, hello, source_ip),

@@ -8,9 +8,9 @@
 use super::proposals::Proposer;
 use super::read_index::ReadIndexState;
 use super::{LocalNode, Machine, REQUEST_TIMEOUT_TICKS};
+use crate::planted::Bug;
 use crate::raft::state::Proposal;
 use crate::refusal::Refusal;
-use crate::switches::{Rule, test_disables};
 use crate::topology::{Applied, Change};
 
 /// Maximum number of pending confirmations. Further changes go through the log.
@@ -47,7 +47,7 @@ impl NoOps {
         if !is_member || self.pending.len() >= PENDING_MAX || !local.topology().is_no_op(change) {
             return false;
         }
-        if test_disables(Rule::NoOpsAreConfirmed) {
+        if Bug::UnconfirmedNoOp.is_planted() {
             local.reply(client, Ok(Applied::Done));
             return true;
         }

@@ -6,7 +6,7 @@ use super::placement::{Candidate, Liveness, Placement};
 use super::{LocalNode, TICK_MS};
 use crate::id::NodeId;
 use crate::location::Location;
-use crate::switches::{Rule, test_disables};
+use crate::planted::Bug;
 use crate::topology::Topology;
 use crate::version::{ClusterVersion, Feature};
 use crate::view::Verdict;
@@ -145,7 +145,7 @@ impl Peers {
             .any(|other| self.silence(other).is_none());
         // In a partial cut, a voter that only this leader has lost may be what gives a primary its quorum.
         let is_gone = self.failed.contains(&node) && silence >= dead_voter_ticks(local.topology());
-        match (is_gone || is_address_reused) && !test_disables(Rule::DeadVotersAreReplaced) {
+        match (is_gone || is_address_reused) && !Bug::KeptDeadVoter.is_planted() {
             true => Liveness::Dead,
             false => Liveness::Suspected,
         }

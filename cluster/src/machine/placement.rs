@@ -7,9 +7,9 @@ use std::net::IpAddr;
 
 use crate::id::NodeId;
 use crate::location::Location;
+use crate::planted::Bug;
 use crate::raft::state::Membership;
 use crate::raft::{LARGE_VOTER_SET, SMALL_VOTER_SET};
-use crate::switches::{Rule, test_disables};
 use crate::topology::{Kind, Member, RaftId, Topology};
 
 /// How long the votes wait before they follow a role change (2 s). A change of voters delays the first lease of a new
@@ -240,7 +240,7 @@ impl<'a> Placement<'a> {
         let count = |is_counted: &dyn Fn(&Candidate<'_>) -> bool| {
             others.clone().filter(|it| is_counted(it)).count()
         };
-        let neighbours = match test_disables(Rule::VotersAreSpread) {
+        let neighbours = match Bug::CrowdedVoters.is_planted() {
             true => [0; 3],
             false => [
                 count(&|it| it.region() == member.region()),

@@ -4,7 +4,7 @@
 
 use super::{LocalNode, Machine};
 use crate::encoding::{decode, encode};
-use crate::switches::{Rule, test_disables};
+use crate::planted::Bug;
 use crate::topology::RaftId;
 
 /// Interval between ReadIndex requests (150 ms).
@@ -82,7 +82,7 @@ impl ReadIndexState {
         let applied = local.raft().log().applied();
         let commit_index = self.commit_index;
         let is_reached = commit_index.is_some_and(|commit_index| applied >= commit_index)
-            || (test_disables(Rule::FreshnessNeedsReadIndex) && local.has_log());
+            || (Bug::SkippedReadIndex.is_planted() && local.has_log());
         if !self.is_current && (is_reached || local.raft().is_established_sole_leader()) {
             self.is_current = true;
             local.emit(super::Effect::Changed);

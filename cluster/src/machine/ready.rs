@@ -2,9 +2,9 @@
 //! log, as when the node joins or leaves a cluster.
 
 use super::{Effect, Machine};
+use crate::planted::Bug;
 use crate::raft::{Log, Progress, RaftNode, ReadyBatch, RequestResult};
 use crate::record::{self, Identity, Write};
-use crate::switches::{Rule, test_disables};
 use crate::topology::Applied;
 
 /// The work to resume when the write in flight is durable.
@@ -49,7 +49,7 @@ impl Machine {
                     self.store.ready_writes(&batch, self.local.raft().log());
                 if writes.is_empty() {
                     self.finish_ready(batch);
-                } else if test_disables(Rule::PersistThenSend) {
+                } else if Bug::EarlySend.is_planted() {
                     self.store.write(writes, &mut self.local);
                     self.store.finish_write();
                     self.finish_ready(batch);
@@ -58,7 +58,7 @@ impl Machine {
                     let write = self.store.start_write(writes, are_independent, then);
                     self.local.emit(write);
                 }
-            } else if let Some(compacted) = self.local.raft_mut().compact() {
+            } else if let Some(compacted) = self.local.raft_mut().compact(self.compact_above) {
                 let log = self.local.raft().log();
                 let writes = self.store.compaction_writes(log, compacted);
                 self.store.write(writes, &mut self.local);
@@ -162,7 +162,7 @@ impl Machine {
                     results,
                     client,
                 };
-                if test_disables(Rule::LogsAreDurable) {
+                if Bug::EarlyLog.is_planted() {
                     self.install_log(new_log);
                     return self.store.write(writes, &mut self.local);
                 }

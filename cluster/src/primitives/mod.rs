@@ -5,5 +5,6 @@ pub mod id;
 pub(crate) mod id_generator;
 pub mod location;
 pub(crate) mod named_fields;
+pub mod planted;
 pub mod slot;
 pub mod version;

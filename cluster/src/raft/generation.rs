@@ -9,8 +9,8 @@ use super::state::{Membership, Proposal, Request, RequestResult, State, Warrant}
 use super::{Log, RaftNode, nesting, read_membership};
 use crate::encoding::{decode, encode};
 use crate::id::{NodeId, ShardId};
+use crate::planted::Bug;
 use crate::refusal::Refusal;
-use crate::switches::{Rule, test_disables};
 use crate::topology::{Change, RaftId, Role};
 use crate::version::ClusterVersion;
 
@@ -116,7 +116,7 @@ impl RaftNode {
         let (data, unstable) = (encode(request), self.node.raft.raft_log.unstable_entries());
         let mut tail = self.log().unapplied_entries().iter().chain(unstable);
         self.state().has_processed(request.origin, request.seq)
-            || (tail.any(|entry| entry.data == data) && !test_disables(Rule::RequestsApplyOnce))
+            || (tail.any(|entry| entry.data == data) && !Bug::RepeatedRequest.is_planted())
     }
 
     /// Returns the lease limit as of the end of the log.
@@ -166,7 +166,7 @@ impl RaftNode {
     /// With at most two voters, each stores every committed entry, even if it does not know yet that it is committed.
     /// Unapplied membership changes are taken into account.
     pub(crate) fn possible_gap(&self) -> Result<Option<LogGap>, Refusal> {
-        if test_disables(Rule::ForceLosesNothing) {
+        if Bug::LossyForce.is_planted() {
             return Ok(None);
         }
         let (mut max_voters, mut is_voter) = (0, true);
@@ -222,7 +222,7 @@ impl RaftNode {
         warrant: Warrant,
     ) -> Result<NewGeneration, Refusal> {
         let log = self.log();
-        let (mut state, results) = match test_disables(Rule::TailsAreKept) {
+        let (mut state, results) = match Bug::DroppedTail.is_planted() {
             true => (log.state().clone(), Vec::new()),
             false => self.state_at_log_end()?,
         };

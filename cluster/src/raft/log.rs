@@ -4,7 +4,7 @@ use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
 use super::state::State;
-use crate::switches::{Rule, test_disables};
+use crate::planted::Bug;
 
 /// Raft storage: the hard state, the entries and the applied state.
 #[derive(Debug)]
@@ -143,7 +143,7 @@ impl Log {
     /// indexes.
     pub(super) fn compact(&mut self, keep: u64, keep_bytes: usize) -> std::ops::Range<u64> {
         let first = self.last_compacted.0 + 1;
-        let mut last_compacted = match test_disables(Rule::CompactionKeepsUnapplied) {
+        let mut last_compacted = match Bug::EarlyCompaction.is_planted() {
             true => self.last(),
             false => self.applied,
         };

@@ -34,7 +34,6 @@ pub(crate) use self::state::RequestResult;
 use self::state::{Membership, Proposal, Request, State};
 pub(crate) use self::validation::InvalidMessage;
 use crate::encoding::{decode, encode};
-use crate::switches::log_max;
 use crate::topology::{Change, RaftId};
 
 /// Duration of one tick of the state machines, in milliseconds.
@@ -43,7 +42,7 @@ pub const TICK_MS: u64 = 25;
 pub(crate) const SMALL_VOTER_SET: usize = 3;
 pub(crate) const LARGE_VOTER_SET: usize = 5;
 /// Compaction thresholds, in entries and bytes. A quarter is kept for lagging followers.
-const COMPACT_ABOVE: usize = 1024;
+pub(crate) const COMPACT_ABOVE: usize = 1024;
 const COMPACT_ABOVE_BYTES: usize = 1 << 20;
 const KEEP_BYTES: usize = 256 << 10;
 const MESSAGE_MAX: u64 = 64 << 10;
@@ -506,9 +505,8 @@ impl RaftNode {
     }
 
     /// Compacts the log if it is too long. Returns the removed indexes.
-    pub(crate) fn compact(&mut self) -> Option<std::ops::Range<u64>> {
+    pub(crate) fn compact(&mut self, max_entries: usize) -> Option<std::ops::Range<u64>> {
         let log = self.node.mut_store();
-        let max_entries = log_max(COMPACT_ABOVE);
         let keep = max_entries / 4;
         let is_long = log.len() > max_entries + keep;
         if !is_long && log.bytes() <= COMPACT_ABOVE_BYTES {

@@ -23,8 +23,8 @@ use super::state::State;
 use super::{Log, LogChanges};
 use crate::encoding::{decode, encode};
 use crate::id::{ClusterId, NodeId, ShardId};
+use crate::planted::Bug;
 use crate::provenance::Provenance;
-use crate::switches::{Rule, test_disables};
 use crate::topology::{Address, Kind, RaftId};
 
 /// A key and its new value. `None` deletes the key.
@@ -192,7 +192,7 @@ pub(crate) fn snapshot_write(log: &Log) -> Write {
 
 pub(crate) fn hard_state_write(hard: &HardState) -> Write {
     let mut hard = hard.clone();
-    if test_disables(Rule::VotesArePersisted) {
+    if Bug::ForgottenVote.is_planted() {
         hard.vote = 0;
     }
     (HARD_STATE.to_vec(), Some(protobuf(&hard)))

@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::encoding::{DecodeError, decode, encode};
 use crate::id::{NodeId, ShardId};
+use crate::planted::Bug;
 use crate::record::Retained;
 use crate::refusal::Refusal;
 use crate::slot::SlotSet;
-use crate::switches::{Rule, test_disables};
 use crate::topology::{
     AckMode, Admission, Applied, Change, Counters, ForgetAction, InSync, RaftId, Role, Topology,
 };
@@ -186,7 +186,7 @@ impl State {
     /// Returns whether this request, or a later one from the same node, has been applied or refused.
     pub(crate) fn has_processed(&self, origin: NodeId, seq: RequestSeq) -> bool {
         let last = self.last.get(&origin);
-        last.is_some_and(|&last| seq <= last) && !test_disables(Rule::RequestsApplyOnce)
+        last.is_some_and(|&last| seq <= last) && !Bug::RepeatedRequest.is_planted()
     }
 
     fn is_new(&mut self, request: &Request) -> bool {
@@ -215,8 +215,7 @@ impl State {
     ) -> (bool, Option<RequestResult>) {
         match membership {
             Membership::Admit(JoinRequest { admission, .. })
-                if (self.topology.next_raft_id() != id
-                    && !test_disables(Rule::RaftIdsAreFresh))
+                if (self.topology.next_raft_id() != id && !Bug::ReusedRaftId.is_planted())
                     || self.has_joined(admission.node, admission.join_seq) =>
             {
                 (false, None)

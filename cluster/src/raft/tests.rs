@@ -81,7 +81,7 @@ fn compacts_by_entry_count() {
             proposal
         }));
         drain(&mut raft);
-        raft.compact();
+        raft.compact(COMPACT_ABOVE);
     }
     let log = raft.log();
     assert!(log.len() <= COMPACT_ABOVE + COMPACT_ABOVE / 4 + 1);
@@ -116,7 +116,7 @@ fn compacts_by_size() {
         }));
         drain(&mut raft);
         highest = highest.max(raft.log().bytes());
-        raft.compact();
+        raft.compact(COMPACT_ABOVE);
         assert!(raft.log().bytes() <= COMPACT_ABOVE_BYTES);
     }
     let log = raft.log();

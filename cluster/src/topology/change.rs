@@ -11,9 +11,9 @@ use super::{
     MemberKey, MigrationChange, Role, SettingsUpdate, Shard, SiteChange, Topology,
 };
 use crate::id::{NodeId, ShardId};
+use crate::planted::Bug;
 use crate::refusal::Refusal;
 use crate::slot::{Slot, SlotSet};
-use crate::switches::{Rule, test_disables};
 use crate::version::{ClusterVersion, Feature};
 
 /// A change to the topology. It is validated when it is applied, because the proposer's view may be stale. Applying the
@@ -346,7 +346,7 @@ impl Topology {
         }
         let state = &self.shards[&shard];
         let &Shard { epoch, primary, .. } = state;
-        if epoch != expected && !test_disables(Rule::PromotionsCheckEpochs) {
+        if epoch != expected && !Bug::UncheckedEpoch.is_planted() {
             return Err(Refusal::StaleEpoch {
                 shard,
                 epoch,
@@ -356,19 +356,19 @@ impl Topology {
         if primary == candidate {
             return Ok(());
         }
-        if !is_eligible(state, candidate) && !test_disables(Rule::SuccessorsAreInSync) {
+        if !is_eligible(state, candidate) && !Bug::LaggingSuccessor.is_planted() {
             return Err(Refusal::CandidateNotInSync(candidate, shard));
         }
         let next = self.next_epoch()?;
         if let Some(shard) = self.shards.get_mut(&shard) {
             shard.promote(candidate);
         }
-        if !test_disables(Rule::PromotionsRaiseEpochs) {
+        if !Bug::UnraisedEpoch.is_planted() {
             self.set_epoch(shard, next);
         }
         let promoted = &self.shards[&shard];
         assert!(
-            promoted.epoch > epoch || test_disables(Rule::PromotionsRaiseEpochs),
+            promoted.epoch > epoch || Bug::UnraisedEpoch.is_planted(),
             "a promotion raises the epoch, which voids all other proposals for the old primary"
         );
         assert!(

@@ -17,9 +17,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{EmptyShardPolicy, Shards, Topology};
 use crate::id::{MigrationId, NodeId, ShardId};
+use crate::planted::Bug;
 use crate::refusal::Refusal;
 use crate::slot::SlotSet;
-use crate::switches::{Rule, test_disables};
 
 /// A migration fails after this many attempts.
 const ATTEMPTS_MAX: u32 = 10;
@@ -299,7 +299,7 @@ impl Migrations {
             let mut lost = migration.slots.clone();
             lost.subtract(&source.slots);
             let is_running =
-                migration.running_attempt().is_some() && !test_disables(Rule::FailoversEndAttempts);
+                migration.running_attempt().is_some() && !Bug::SurvivingAttempt.is_planted();
             if !lost.is_empty() {
                 migration.fail("the source no longer owns the slots");
             } else if is_running && source.primary != migration.source.primary {
@@ -447,7 +447,7 @@ impl Topology {
         attempt: Attempt,
         confirmed: Confirmed,
     ) -> Result<(), Refusal> {
-        let migration = match test_disables(Rule::MigrationsCheckAttempts) {
+        let migration = match Bug::UncheckedAttempt.is_planted() {
             true => self
                 .migrations()
                 .active

@@ -63,8 +63,8 @@ pub use site::{
 pub use slots::EmptyShardPolicy;
 
 use crate::id::{ClusterId, NodeId, ShardId};
+use crate::planted::Bug;
 use crate::refusal::Refusal;
-use crate::switches::{Rule, test_disables};
 use image::SerializedTopology;
 use managed::Managed;
 use roster::Roster;
@@ -255,7 +255,7 @@ impl Topology {
     pub fn admit(&mut self, shard: ShardId, admission: Admission) -> RaftId {
         let node = admission.node;
         let old = self.members.get(&node).map(|known| known.raft_id);
-        let raft_id = match old.filter(|_| test_disables(Rule::RaftIdsAreFresh)) {
+        let raft_id = match old.filter(|_| Bug::ReusedRaftId.is_planted()) {
             Some(old) => old,
             None => self.next_raft_id,
         };

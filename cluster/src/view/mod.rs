@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 pub use info::{Coverage, QuorumSide, State, Traffic};
 pub use links::{Direction, Link};
 pub use reasons::HomeWait;
-pub(crate) use reasons::OVERDUE_PRIMARY;
+pub use reasons::OVERDUE_PRIMARY;
 pub use reply_value::ReplyValue;
 pub use routing::{Call, Down, Presence, Redirection, Routing, SlotOwner, Target, WhenDown};
 pub use slot_stats::{Metric, SlotUsage, SortOrder};

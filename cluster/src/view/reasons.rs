@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// The reason of a failover that ends the wait for a primary.
-pub(crate) const OVERDUE_PRIMARY: &str = "the primary did not return within cluster-return-timeout; writes that only it has are missing, and it quarantines them when it returns";
+pub const OVERDUE_PRIMARY: &str = "the primary did not return within cluster-return-timeout; writes that only it has are missing, and it quarantines them when it returns";
 
 /// What a primary outside the home region waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

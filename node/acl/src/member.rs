@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use almandine_catalog::CommandIndex;
 use almandine_catalog::params::{Params, PasswordHash};
-use almandine_cluster::health::UserLogins;
 use almandine_cluster::id::NodeId;
+use almandine_health::UserLogins;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 

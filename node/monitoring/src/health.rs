@@ -2,9 +2,9 @@
 
 use almandine_catalog::params::kind::memory;
 use almandine_cluster::failover::Impairment;
-use almandine_cluster::health::{SiteLink, State, WriteRefusal};
 use almandine_engine::report::NodeReport;
 use almandine_engine::report::members::Members;
+use almandine_health::{SiteLink, State, WriteRefusal};
 use almandine_journal::replication::verification::{Cause, Mismatch};
 use almandine_journal::replication::{LinkState, Upstream};
 use serde::Serialize;

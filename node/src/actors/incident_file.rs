@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use actix::{Actor, AsyncContext, Context, Handler, Message, WrapFuture};
-use almandine_cluster::incident::Incident;
 use almandine_engine::node::Node;
+use almandine_health::incident::Incident;
 use almandine_storage::formats::disk::replace_file;
 use tokio::task::spawn_blocking;
 use tracing::warn;

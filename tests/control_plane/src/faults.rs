@@ -102,7 +102,11 @@ impl World {
     pub(crate) fn start(&mut self, host: usize) -> Result<(), String> {
         let seed = self.rng.bits();
         let recovered = Machine::recover(&self.hosts[host].disk, address(host), seed);
-        let (machine, effects) = recovered.map_err(|damaged| format!("host {host}: {damaged}"))?;
+        let (mut machine, effects) =
+            recovered.map_err(|damaged| format!("host {host}: {damaged}"))?;
+        if let Some(entries) = self.compact_above {
+            machine.compact_above(entries);
+        }
         self.hosts[host].is_writing = false;
         self.invariants.started(host);
         self.invariants.check(host, &machine, &effects)?;

@@ -73,8 +73,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use almandine_cluster::machine::{Event, Proposal};
+use almandine_cluster::planted::{Bug, PLANTED};
 use almandine_cluster::slot::SlotSet;
-use almandine_cluster::switches::{self, Rule, Switches};
 use almandine_cluster::topology::{Change, Kind};
 use almandine_cluster::view::Verdict;
 use almandine_storage::Rng;
@@ -154,72 +154,6 @@ enum Scenario {
 
 /// Runs the schedule for `seed`. The error names the violated invariant and the time.
 pub fn run_seed(seed: u64) -> Result<Stats, String> {
-    run_without(None, seed)
-}
-
-/// Like `run_seed`, optionally with one safety rule disabled.
-fn run_without(disabled: Option<Rule>, seed: u64) -> Result<Stats, String> {
-    // Every other schedule compacts the Raft log frequently.
-    let log_max = seed.is_multiple_of(2).then_some(12);
-    switches::set(Switches {
-        off: disabled,
-        log_max,
-    });
-    let outcome = run_schedule(seed);
-    switches::set(Switches::default());
-    outcome
-}
-
-/// The combined results of many schedules.
-#[derive(Debug, Default)]
-pub struct Summary {
-    pub stats: Stats,
-    /// Failing seeds and their errors, sorted by seed.
-    pub failures: Vec<(u64, String)>,
-}
-
-/// Runs a range of seeds on all CPUs, optionally with one safety rule disabled. A panic counts as a failure.
-pub fn run_many(seeds: Range<u64>, disabled: Option<Rule>) -> Summary {
-    run_multiples(1, seeds, disabled)
-}
-
-/// Like [`run_many`], for the seeds that are multiples of `stride`.
-pub fn run_multiples(stride: u64, seeds: Range<u64>, disabled: Option<Rule>) -> Summary {
-    let (next, end) = (
-        AtomicU64::new(seeds.start.next_multiple_of(stride)),
-        seeds.end,
-    );
-    let work = || {
-        let mut summary = Summary::default();
-        loop {
-            let seed = next.fetch_add(stride, Ordering::Relaxed);
-            if seed >= end {
-                return summary;
-            }
-            match catch_unwind(|| run_without(disabled, seed)) {
-                Ok(Ok(stats)) => summary.stats += stats,
-                Ok(Err(reason)) => summary.failures.push((seed, reason)),
-                Err(_) => summary
-                    .failures
-                    .push((seed, "the schedule panicked".to_owned())),
-            }
-        }
-    };
-    let cpus = thread::available_parallelism().map_or(1, NonZero::get);
-    let mut all = Summary::default();
-    thread::scope(|scope| {
-        let threads: Vec<_> = (0..cpus).map(|_| scope.spawn(work)).collect();
-        for thread in threads {
-            let summary = thread.join().unwrap_or_else(|panic| resume_unwind(panic));
-            all.stats += summary.stats;
-            all.failures.extend(summary.failures);
-        }
-    });
-    all.failures.sort();
-    all
-}
-
-fn run_schedule(seed: u64) -> Result<Stats, String> {
     let mut rng = Rng::new(seed);
     if seed.is_multiple_of(RESHAPING_STRIDE) {
         return reshaping::run(seed, rng).map(|world| world.stats());
@@ -278,6 +212,56 @@ fn run_schedule(seed: u64) -> Result<Stats, String> {
     }
     converge(&mut world)?;
     Ok(world.stats())
+}
+
+/// The combined results of many schedules.
+#[derive(Debug, Default)]
+pub struct Summary {
+    pub stats: Stats,
+    /// Failing seeds and their errors, sorted by seed.
+    pub failures: Vec<(u64, String)>,
+}
+
+/// Runs a range of seeds on all CPUs, optionally with a planted bug. A panic counts as a failure.
+pub fn run_many(seeds: Range<u64>, bug: Option<Bug>) -> Summary {
+    run_multiples(1, seeds, bug)
+}
+
+/// Like [`run_many`], for the seeds that are multiples of `stride`.
+pub fn run_multiples(stride: u64, seeds: Range<u64>, bug: Option<Bug>) -> Summary {
+    let (next, end) = (
+        AtomicU64::new(seeds.start.next_multiple_of(stride)),
+        seeds.end,
+    );
+    let work = || {
+        PLANTED.set(bug);
+        let mut summary = Summary::default();
+        loop {
+            let seed = next.fetch_add(stride, Ordering::Relaxed);
+            if seed >= end {
+                return summary;
+            }
+            match catch_unwind(|| run_seed(seed)) {
+                Ok(Ok(stats)) => summary.stats += stats,
+                Ok(Err(reason)) => summary.failures.push((seed, reason)),
+                Err(_) => summary
+                    .failures
+                    .push((seed, "the schedule panicked".to_owned())),
+            }
+        }
+    };
+    let cpus = thread::available_parallelism().map_or(1, NonZero::get);
+    let mut all = Summary::default();
+    thread::scope(|scope| {
+        let threads: Vec<_> = (0..cpus).map(|_| scope.spawn(work)).collect();
+        for thread in threads {
+            let summary = thread.join().unwrap_or_else(|panic| resume_unwind(panic));
+            all.stats += summary.stats;
+            all.failures.extend(summary.failures);
+        }
+    });
+    all.failures.sort();
+    all
 }
 
 /// Runs until the cluster converges, and checks that it stays converged.

@@ -9,8 +9,8 @@ use std::panic::resume_unwind;
 use std::thread;
 
 use almandine_cluster::failover::{Event, Settings};
-use almandine_cluster::health::{Copies, Redundancy};
 use almandine_cluster::topology::{AckMode, Kind};
+use almandine_health::{Copies, Redundancy};
 use almandine_storage::Rng;
 
 use super::failovers::{self, Plan};

@@ -6,7 +6,7 @@
 use std::process::ExitCode;
 use std::time::{Instant, SystemTime};
 
-use almandine_cluster::switches::RULES;
+use almandine_cluster::planted::Bug;
 use almandine_control_plane::{RESHAPING_STRIDE, Summary, grow_and_lose_zone, idle, run_multiples};
 use clap::Parser;
 
@@ -18,9 +18,9 @@ struct Options {
     /// The first seed [default: derived from the time]
     #[arg(long)]
     seed: Option<u64>,
-    /// Disable this safety rule
-    #[arg(long, value_name = "RULE", default_value = "")]
-    without: String,
+    /// Switch on a bug, which the run must then report
+    #[arg(long, value_parser = |name: &str| Bug::parse(name, Bug::CONTROL_PLANE))]
+    plant: Option<Bug>,
     /// Run only the seeds with slot migrations and the planner
     #[arg(long)]
     reshaping: bool,
@@ -43,7 +43,7 @@ fn run(
     Options {
         schedules,
         seed,
-        without,
+        plant,
         reshaping,
         nodes,
         grow,
@@ -52,15 +52,6 @@ fn run(
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let seed = seed.unwrap_or(now.as_secs() << 20);
     let stride = if reshaping { RESHAPING_STRIDE } else { 1 };
-    let disabled = RULES
-        .into_iter()
-        .find(|rule| format!("{rule:?}") == without);
-    if disabled.is_none() && !without.is_empty() {
-        return Err(format!("unknown rule: expected one of {RULES:?}"));
-    }
-    if disabled.is_some() && !cfg!(debug_assertions) {
-        return Err("--without needs a debug build".to_owned());
-    }
     eprintln!("seed {seed}");
     if grow > 0 {
         eprintln!("{}", grow_and_lose_zone(grow, seed)?);
@@ -81,7 +72,7 @@ fn run(
     } = run_multiples(
         stride,
         seed..seed.saturating_add(schedules.saturating_mul(stride)),
-        disabled,
+        plant,
     );
     for (seed, reason) in &broken {
         eprintln!("seed {seed}: {reason}");

@@ -65,6 +65,8 @@ pub(crate) struct World {
     pub(crate) pending: BTreeMap<u64, SimEvent>,
     pub(crate) hosts: Vec<Host>,
     pub(crate) rng: Rng,
+    /// Set in every other schedule, which then compacts the Raft log frequently.
+    pub(crate) compact_above: Option<usize>,
     /// The number of active partitions on each directed link.
     pub(crate) partitions: BTreeMap<(usize, usize), usize>,
     pub(crate) is_degraded: bool,
@@ -134,6 +136,7 @@ impl World {
             pending: BTreeMap::new(),
             hosts: Vec::new(),
             rng: Rng::new(seed ^ 0x5eed),
+            compact_above: seed.is_multiple_of(2).then_some(12),
             partitions: BTreeMap::new(),
             is_degraded: false,
             is_healed: false,
@@ -159,7 +162,7 @@ impl World {
         group: Option<&str>,
         layout: Option<Layout>,
     ) {
-        let (machine, effects) = Machine::create(NodeOptions {
+        let (mut machine, effects) = Machine::create(NodeOptions {
             node,
             kind,
             address: address(host),
@@ -168,6 +171,9 @@ impl World {
             has_seeds: !self.group.unseeded.contains(&host),
             seed: self.rng.bits(),
         });
+        if let Some(entries) = self.compact_above {
+            machine.compact_above(entries);
+        }
         let incarnation = self.hosts.get(host).map_or(0, |old| old.incarnation + 1);
         let new = Host {
             node_id: node,

@@ -11,30 +11,6 @@ use crate::programs;
 use crate::trials::contract::Layout;
 use crate::trials::{self, Options, Selection, Subject};
 
-const BUGS: [Bug; 21] = [
-    Bug::MissingFsync,
-    Bug::EarlyPosition,
-    Bug::SkippedQuarantine,
-    Bug::EarlyDeletion,
-    Bug::EarlyAcknowledgement,
-    Bug::IgnoredReceipt,
-    Bug::UnheldStream,
-    Bug::EarlyYield,
-    Bug::UncheckedRestart,
-    Bug::UnrecordedResync,
-    Bug::UnleasedEviction,
-    Bug::LeakedPause,
-    Bug::UnreadableFrame,
-    Bug::ForgottenDatabase,
-    Bug::ForgottenRestart,
-    Bug::IgnoredStaleness,
-    Bug::IgnoredStop,
-    Bug::DistrustedFinalSnapshot,
-    Bug::EndlessWait,
-    Bug::ShortGrant,
-    Bug::IgnoredRegionDelay,
-];
-
 /// Runs whole nodes on a simulated operating system
 #[derive(Parser)]
 struct Arguments {
@@ -43,7 +19,7 @@ struct Arguments {
     #[command(flatten)]
     options: Options,
     /// Switch on a bug, which the run must then report
-    #[arg(long, global = true, value_parser = parse_bug)]
+    #[arg(long, global = true, value_parser = |name: &str| Bug::parse(name, Bug::WHOLE_NODE))]
     plant: Option<Bug>,
 }
 
@@ -78,24 +54,13 @@ enum Task {
     },
 }
 
-fn parse_bug(name: &str) -> Result<Bug, String> {
-    if !cfg!(debug_assertions) {
-        return Err("only a debug build has planted bugs".to_owned());
-    }
-    BUGS.into_iter()
-        .find(|bug| format!("{bug:?}") == name)
-        .ok_or(format!("expected one of {BUGS:?}"))
-}
-
 pub(crate) fn run() -> i32 {
     let Arguments {
         task,
         options,
         plant,
     } = Arguments::parse();
-    if let Some(bug) = plant {
-        PLANTED.get_or_init(|| bug);
-    }
+    PLANTED.set(plant);
     let started = Instant::now();
     programs::initialise();
     match task {

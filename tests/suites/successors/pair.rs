@@ -1,6 +1,6 @@
 //! A primary with data and clients, and one node that could take its place.
 
-use almandine_cluster::health::Relation;
+use almandine_health::Relation;
 use almandine_tests::authority::CertificateAuthority;
 use almandine_tests::cluster::{Cluster, ClusterMode, Plan};
 use almandine_tests::process::{Output, wait_with};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::{fs, thread};
 
-use almandine_cluster::health::Relation;
+use almandine_health::Relation;
 use almandine_probe::free_port;
 use almandine_tests::authority::CertificateAuthority;
 use almandine_tests::process::{Server, ServerBuilder};

@@ -1,6 +1,6 @@
 //! Users, functions, indexes and disk space of a successor, and the steps that can be forced.
 
-use almandine_cluster::health::Relation;
+use almandine_health::Relation;
 use almandine_probe::free_port;
 use almandine_storage::Rng;
 use almandine_tests::process::{Directory, TestNode, wait_until};

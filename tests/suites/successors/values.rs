@@ -1,7 +1,7 @@
 //! Another value for every parameter, and what must follow from it.
 
 use almandine_catalog::params::{Param, Params, Successor, Support, TABLE};
-use almandine_cluster::health::Relation;
+use almandine_health::Relation;
 
 use self::Outcome::{Harmless, Named, NoStart, Refused};
 use super::pair::PARAMETERS;

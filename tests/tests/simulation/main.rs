@@ -5,7 +5,7 @@
 
 mod meta_store;
 
-use almandine_cluster::switches::{RULES, Rule};
+use almandine_cluster::planted::Bug;
 use almandine_control_plane::{
     Summary, failover_after_faults, form_group, grow_and_lose_zone, idle, lose_every_set_of_nodes,
     run_many,
@@ -67,38 +67,41 @@ fn earlier_faults_do_not_slow_a_failover() {
     assert!(proposals[proposals.len() / 2] < 600, "{proposals:?}");
 }
 
-/// A disabled rule must cause a failure within this many schedules.
+/// A planted bug must cause a failure within this many schedules.
 const MAX_SCHEDULES: u64 = 10_000;
 const BATCH_SIZE: u64 = 50;
-/// For each of [`RULES`], a seed that fails without it. The regular search follows them, but may not find a rare failure. If a
-/// change outdates one, search further with `almandine-control-plane --without RULE --schedules 50000`.
-const KNOWN_SEEDS: [u64; RULES.len()] = [
+/// For each of [`Bug::CONTROL_PLANE`], a seed that fails with it. The regular search follows them, but may not find a rare failure. If a
+/// change outdates one, search further with `almandine-control-plane --plant BUG --schedules 50000`.
+const KNOWN_SEEDS: [u64; Bug::CONTROL_PLANE.len()] = [
     1108, 5331, 1262, 1674, 1001, 1036, 1017, 1161, 1263, 1674, 1436, 1120, 1161, 1010, 1229, 1002,
     1022, 1834, 1054, 1649, 5190, 3397, 1173, 1042, 1004, 1069, 1042, 1069, 1029, 3373, 3373, 1229,
     1085, 1037, 1292, 1207, 1003, 1071, 1012, 1587, 1305, 2262,
 ];
 
-/// Returns whether any schedule fails with `rule` disabled.
-fn is_detected(rule: Rule) -> bool {
+/// Returns whether any schedule fails with `bug` planted.
+fn is_detected(bug: Bug) -> bool {
     let batches = (0..MAX_SCHEDULES / BATCH_SIZE).map(|batch| SEEDS.start + batch * BATCH_SIZE);
-    let known = RULES.into_iter().zip(KNOWN_SEEDS).filter(|it| it.0 == rule);
+    let known = Bug::CONTROL_PLANE
+        .iter()
+        .zip(KNOWN_SEEDS)
+        .filter(|it| *it.0 == bug);
     known
         .map(|(_, seed)| seed..seed + 1)
         .chain(batches.map(|start| start..start + BATCH_SIZE))
-        .map(|seeds| run_many(seeds, Some(rule)))
+        .map(|seeds| run_many(seeds, Some(bug)))
         .any(|summary| !summary.failures.is_empty())
 }
 
 #[test]
 #[cfg_attr(not(debug_assertions), ignore = "needs a debug build")]
-fn simulator_detects_every_disabled_safety_rule() {
-    let undetected: Vec<Rule> = RULES
-        .into_iter()
-        .filter(|&rule| !is_detected(rule))
+fn each_planted_bug_is_found() {
+    let undetected: Vec<&Bug> = Bug::CONTROL_PLANE
+        .iter()
+        .filter(|bug| !is_detected(**bug))
         .collect();
     assert!(
         undetected.is_empty(),
-        "no schedule fails without {undetected:?}"
+        "no schedule fails with {undetected:?}"
     );
 }
 

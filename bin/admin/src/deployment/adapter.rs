@@ -2,12 +2,12 @@
 //!
 //! Such a report knows nothing of lags in time, of full memory, or of members that a group has lost.
 
-use almandine_cluster::defect::{Defect, DefectKind};
-use almandine_cluster::health::{
+use almandine_cluster::slot::SLOTS;
+use almandine_health::defect::{Defect, DefectKind};
+use almandine_health::{
     DiskVitals, EndpointVitals, FailoverSettings, Fitness, LinkFacts, NodeHealth, SiteFacts,
     SiteLink, TierVitals, Vitals, WriteRefusal,
 };
-use almandine_cluster::slot::SLOTS;
 
 use super::{Deployment, Mode, Node, Role, Site, State};
 use crate::client::Fields;

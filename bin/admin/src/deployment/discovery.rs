@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use almandine_cluster::health::NodeHealth;
 use almandine_cluster::slot::{Slot, SlotSet};
+use almandine_health::NodeHealth;
 use almandine_protocol::Value;
 use anyhow::{Context, Result, ensure};
 

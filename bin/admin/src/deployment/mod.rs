@@ -17,9 +17,9 @@ mod usage;
 use std::fmt;
 use std::time::Duration;
 
-use almandine_cluster::health::NodeHealth;
-pub(crate) use almandine_cluster::health::{Mode, Role, Vote};
 use almandine_cluster::slot::{SLOTS, SlotSet};
+use almandine_health::NodeHealth;
+pub(crate) use almandine_health::{Mode, Role, Vote};
 use anyhow::{Result, bail, ensure};
 
 pub(crate) use self::databases::{DatabaseRow, homes_in};

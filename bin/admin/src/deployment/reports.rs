@@ -1,9 +1,9 @@
-//! Collects the reports of the nodes, as the facts that `almandine_cluster::health` judges.
+//! Collects the reports of the nodes, as the facts that `almandine_health` judges.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
-use almandine_cluster::health::{Facts, NodeFacts, NodeHealth};
+use almandine_health::{Facts, NodeFacts, NodeHealth};
 use almandine_protocol::Value;
 use anyhow::{Result, ensure};
 

@@ -1,8 +1,8 @@
 //! Interprets what the nodes report.
 
-pub(crate) use almandine_cluster::health::State;
+pub(crate) use almandine_health::State;
 
-use almandine_cluster::health::{FailoverSettings, Fitness};
+use almandine_health::{FailoverSettings, Fitness};
 
 use super::{Deployment, Mode, Node, Role};
 

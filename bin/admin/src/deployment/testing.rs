@@ -1,7 +1,7 @@
 //! Builds nodes for the tests of decisions, which contact none of them.
 
-use almandine_cluster::health::FailoverSettings;
 use almandine_cluster::slot::Slot;
+use almandine_health::FailoverSettings;
 
 use super::discovery::new_node;
 use super::{Node, Role, State, Usage, Usages};

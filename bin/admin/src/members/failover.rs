@@ -3,8 +3,8 @@
 
 use std::cmp::Reverse;
 
-use almandine_cluster::health::Facts;
 use almandine_cluster::slot::SlotSet;
+use almandine_health::Facts;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::deployment::{Deployment, Mode, Node, Role, State};

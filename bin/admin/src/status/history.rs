@@ -1,6 +1,6 @@
 //! `almandine history`: the incidents that the nodes have recorded, in one list.
 
-use almandine_cluster::incident::{Event, Incident};
+use almandine_health::incident::{Event, Incident};
 use anyhow::{Result, ensure};
 
 use crate::client::{Connector, Target};

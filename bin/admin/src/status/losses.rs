@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use almandine_cluster::health::{FatalLoss, Redundancy, StopCause};
+use almandine_health::{FatalLoss, Redundancy, StopCause};
 use serde::Serialize;
 
 use crate::client::Address;

@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use almandine_cluster::defect::DefectKind;
+use almandine_health::defect::DefectKind;
 use anyhow::Result;
 
 pub(crate) use self::report::{Health, NodeRow, Report};

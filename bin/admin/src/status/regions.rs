@@ -1,6 +1,6 @@
 //! The table of regions.
 
-use almandine_cluster::health::Region;
+use almandine_health::Region;
 
 use crate::output;
 

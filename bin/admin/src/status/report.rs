@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-pub(crate) use almandine_cluster::health::Health;
-use almandine_cluster::health::{Assessment, Facts, Region};
+pub(crate) use almandine_health::Health;
+use almandine_health::{Assessment, Facts, Region};
 use serde::Serialize;
 
 use super::site::{self, SiteReport};

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use almandine_cluster::health::{self, Facts};
+use almandine_health::{self, Facts};
 use serde::Serialize;
 
 use super::losses::{self, Loss};

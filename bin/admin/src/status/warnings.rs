@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use almandine_cluster::health::{Assessment, Health};
+use almandine_health::{Assessment, Health};
 use serde::Serialize;
 
 use crate::deployment::{Deployment, Node, Role};

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use almandine_acl::{Accounts, Definitions, Event};
 use almandine_catalog::params::Params;
-use almandine_cluster::health::{Capabilities, NodeHealth, UserLogins};
 use almandine_cluster::site::Report;
 use almandine_cluster::topology::{Change, Site};
 use almandine_datatypes::{Heap, Memory};
+use almandine_health::{Capabilities, NodeHealth, UserLogins};
 use almandine_journal::journal::Journal;
 use almandine_journal::replication::Replication;
 use almandine_storage::Value;

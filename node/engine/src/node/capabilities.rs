@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
 use almandine_catalog::params::{self, Params, PasswordHash};
-use almandine_cluster::health::{Capabilities, TierVitals, UserLogins};
 use almandine_cluster::topology::{AckMode, MirrorState, Site};
 use almandine_cluster::view::Verdict;
+use almandine_health::{Capabilities, TierVitals, UserLogins};
 use almandine_journal::replication::requirements;
 use almandine_resources::moment::now_ms;
 

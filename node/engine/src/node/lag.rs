@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use almandine_cluster::health::{PendingOffsets, Recency};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::view::Peer;
+use almandine_health::{PendingOffsets, Recency};
 use almandine_journal::replication::ReplicaState;
 use almandine_resources::moment::now_ms;
 use parking_lot::Mutex;
@@ -33,7 +33,7 @@ struct Samples {
 
 #[derive(Debug, Clone, Copy)]
 pub struct Measurement {
-    /// See [`Vitals::lag_ms`](almandine_cluster::health::Vitals::lag_ms).
+    /// See [`Vitals::lag_ms`](almandine_health::Vitals::lag_ms).
     pub lag_ms: u64,
     pub recency: Recency,
 }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use almandine_cluster::defect::Defect;
-use almandine_cluster::health::{Capabilities, DiskVitals};
 use almandine_cluster::id::NodeId;
+use almandine_health::defect::Defect;
+use almandine_health::{Capabilities, DiskVitals};
 use arc_swap::ArcSwap;
 
 use super::Node;

@@ -4,9 +4,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use almandine_audit::AuditLog;
-use almandine_cluster::defect::{Defect, DefectKind};
-use almandine_cluster::health::{DiskVitals, Fitness};
 use almandine_cluster::view::Verdict;
+use almandine_health::defect::{Defect, DefectKind};
+use almandine_health::{DiskVitals, Fitness};
 use almandine_journal::replication::LinkState;
 
 use super::Shared;
@@ -31,7 +31,7 @@ pub struct Health {
     pub is_primary_compared: Option<bool>,
     /// `None` without another site.
     pub is_site_compared: Option<bool>,
-    /// See [`NodeHealth`](almandine_cluster::health::NodeHealth).
+    /// See [`NodeHealth`](almandine_health::NodeHealth).
     pub successor: Option<Fitness>,
     pub standby: Option<Fitness>,
     /// Empty without an audit log.

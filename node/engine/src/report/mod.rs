@@ -38,9 +38,9 @@ use std::sync::atomic::Ordering;
 
 use almandine_catalog::params::Params;
 use almandine_cluster::failover::Impairment;
-use almandine_cluster::health::NodeHealth;
 use almandine_cluster::id::MigrationId;
-use almandine_cluster::incident::Incident;
+use almandine_health::NodeHealth;
+use almandine_health::incident::Incident;
 use almandine_platform::process::CpuTime;
 use almandine_resources::moment::now_ms;
 use almandine_storage::{Databases, Rng};

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::num::NonZero;
 use std::sync::atomic::Ordering::Relaxed;
 
-use almandine_cluster::health::{
-    EndpointVitals, FailoverSettings, LAG_MAX_MS, LinkFacts, NodeHealth, Recency, RegionReport,
-    SiteFacts, State, TierVitals, Vitals, WriteRefusal,
-};
 use almandine_cluster::slot::SLOTS;
 use almandine_cluster::topology::{AckMode, SiteCause, SiteRole, SwitchStage};
 use almandine_cluster::view::Verdict;
+use almandine_health::{
+    EndpointVitals, FailoverSettings, LAG_MAX_MS, LinkFacts, NodeHealth, Recency, RegionReport,
+    SiteFacts, State, TierVitals, Vitals, WriteRefusal,
+};
 use almandine_journal::replication::requirements::required_replicas;
 use almandine_journal::replication::verification::Cause;
 use almandine_journal::replication::{LinkState, Upstream};

@@ -1,7 +1,7 @@
 //! The fields of INFO replication about the other site.
 
-use almandine_cluster::health::SiteLink;
 use almandine_cluster::topology::{MirrorState, SiteCause, SiteRole, Switch, SwitchStage};
+use almandine_health::SiteLink;
 use almandine_journal::replication::{LinkState, ReplicaState};
 
 use super::fields::Fields;

@@ -2,9 +2,9 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use almandine_cluster::health::WriteRefusal;
 use almandine_cluster::topology::AckMode;
 use almandine_cluster::view::State;
+use almandine_health::WriteRefusal;
 use almandine_resources::moment::Moment;
 
 use super::Shared;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use almandine_catalog::params::{Params, Policy, Successor, TABLE};
-use almandine_cluster::health::{Capabilities, Parameter, UserLogins};
+use almandine_health::{Capabilities, Parameter, UserLogins};
 
 /// More users that an earlier release has counted are reported as this many.
 const COUNTED_USERS_MAX: usize = 10_000;
@@ -150,7 +150,7 @@ impl fmt::Display for ReplicaRequirements {
 
 #[cfg(test)]
 mod tests {
-    use almandine_cluster::health::{Relation, shortfalls};
+    use almandine_health::{Relation, shortfalls};
 
     use super::*;
 

@@ -1,9 +1,9 @@
 //! The health of the whole deployment, as seen from this node.
 
-pub(super) use almandine_cluster::health::Health;
-use almandine_cluster::health::{self, Facts, Mode, NodeFacts, NodeHealth, Role, Tolerance};
 use almandine_cluster::slot::SLOTS;
 use almandine_engine::report::NodeReport;
+pub(super) use almandine_health::Health;
+use almandine_health::{self, Facts, Mode, NodeFacts, NodeHealth, Role, Tolerance};
 use serde::Serialize;
 
 use super::NodeStatus;

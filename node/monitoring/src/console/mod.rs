@@ -17,10 +17,10 @@ mod usage;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use almandine_cluster::health::{Region, Vote};
 use almandine_cluster::id::NodeId;
 use almandine_engine::report::members::Members;
 use almandine_engine::report::{CommandThreadReport, NodeReport};
+use almandine_health::{Region, Vote};
 use serde::Serialize;
 
 use self::assessment::{Assessment, facts};

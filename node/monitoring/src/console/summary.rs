@@ -6,9 +6,9 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use almandine_catalog::VERSION;
-use almandine_cluster::health::{NodeHealth, State, WriteRefusal};
 use almandine_engine::report::members::Members;
 use almandine_engine::report::{CommandThreadReport, NodeReport};
+use almandine_health::{NodeHealth, State, WriteRefusal};
 use almandine_journal::replication::{LinkState, Upstream};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -1,11 +1,11 @@
 //! Tests the console on the fixture cluster: nodes 1 to 3 are primaries, and node 4 is a replica of node 1.
 
 use almandine_catalog::params::Params;
-use almandine_cluster::health::{self, WriteRefusal};
 use almandine_cluster::view::Verdict;
 use almandine_engine::cluster::testing::{cluster_view, node as id};
 use almandine_engine::commands::table;
 use almandine_engine::node::Node;
+use almandine_health::{self, WriteRefusal};
 
 use super::assessment::Health;
 use super::timeline::EVENTS_MAX;

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use almandine_cluster::failover::Cause;
 use almandine_cluster::id::NodeId;
-use almandine_cluster::incident::{self, Incident};
 use almandine_cluster::topology::{Migration, MigrationPhase, SiteCause};
 use almandine_engine::report::NodeReport;
 use almandine_engine::report::members::Members;
+use almandine_health::incident::{self, Incident};
 use serde::Serialize;
 
 use super::NodeStatus;

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use almandine_catalog::VERSION;
-use almandine_cluster::defect::DefectKind;
 use almandine_cluster::failover::Cause;
-use almandine_cluster::health::{self, DiskVitals, WriteRefusal};
 use almandine_cluster::view::Verdict;
 use almandine_engine::cluster::announced;
 use almandine_engine::node::persistence::State;
@@ -14,6 +12,8 @@ use almandine_engine::report::fields::Figure;
 use almandine_engine::report::health::Health;
 use almandine_engine::report::members::{self, Members, ShardMembers};
 use almandine_engine::report::progress::Progress;
+use almandine_health::defect::DefectKind;
+use almandine_health::{self, DiskVitals, WriteRefusal};
 use almandine_platform::process;
 
 use super::exposition::{Exposition, Kind};

@@ -1,8 +1,8 @@
 //! The metrics of a deployment that is paired with another site.
 
-use almandine_cluster::health::SiteLink;
 use almandine_cluster::topology::SiteRole;
 use almandine_engine::report::site::SiteInfo;
+use almandine_health::SiteLink;
 
 use super::exposition::Exposition;
 use super::table;

@@ -1,10 +1,10 @@
 //! Log lines for changes in reachability and for the steps of a failover.
 
 use almandine_cluster::failover::{Stage, Step};
-use almandine_cluster::health::list;
 use almandine_cluster::topology::NodeLabel;
 use almandine_cluster::view::Verdict;
 use almandine_engine::node::Node;
+use almandine_health::list;
 use tracing::{info, warn};
 
 pub(super) fn verdict(node: NodeLabel, verdict: Verdict) {

@@ -3,8 +3,8 @@
 
 use actix_rt::task::{JoinHandle, spawn_blocking};
 use almandine_acl::file::fingerprint;
-use almandine_cluster::defect::{Defect, DefectKind};
 use almandine_engine::node::Node;
+use almandine_health::defect::{Defect, DefectKind};
 use tokio::time::timeout;
 
 use super::TIMEOUT;

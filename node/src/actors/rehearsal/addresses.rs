@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::io;
 
 use almandine_catalog::params::Params;
-use almandine_cluster::defect::{Defect, DefectKind};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{Address, IpFamily};
 use almandine_cluster::view::EndpointType;
 use almandine_engine::cluster::announced;
 use almandine_engine::node::Node;
+use almandine_health::defect::{Defect, DefectKind};
 use almandine_protocol::write_request;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::{Instant, timeout_at};

@@ -6,9 +6,9 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use almandine_catalog::params::DisklessLoad;
-use almandine_cluster::defect::{Defect, DefectKind};
-use almandine_cluster::health::{DiskUsage, DiskVitals};
 use almandine_engine::node::Node;
+use almandine_health::defect::{Defect, DefectKind};
+use almandine_health::{DiskUsage, DiskVitals};
 use almandine_platform::fs::{free_space, is_out_of_files, is_volume_full, volume_space};
 use almandine_storage::formats::disk::write_incompressible;
 use tokio::task::{JoinHandle, spawn_blocking};

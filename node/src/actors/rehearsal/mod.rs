@@ -17,10 +17,10 @@ use std::time::{Duration, Instant};
 
 use actix::{Actor, AsyncContext, Context, Handler, Message, WrapFuture};
 use almandine_catalog::params::Params;
-use almandine_cluster::defect::{Defect, DefectKind};
 use almandine_cluster::id::NodeId;
 use almandine_engine::node::Node;
 use almandine_engine::node::rehearsals::Outcome;
+use almandine_health::defect::{Defect, DefectKind};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};

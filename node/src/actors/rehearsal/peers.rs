@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use almandine_catalog::params::Params;
-use almandine_cluster::defect::{Defect, DefectKind};
-use almandine_cluster::health::{Capabilities, Relation, shortfalls};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::view::Verdict;
 use almandine_engine::cluster::{Cluster, ClusterView, announced};
 use almandine_engine::node::Node;
+use almandine_health::defect::{Defect, DefectKind};
+use almandine_health::{Capabilities, Relation, shortfalls};
 use almandine_resources::moment::now_ms;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};

@@ -3,13 +3,11 @@
 use std::io;
 use std::time::Duration;
 
-use almandine_cluster::defect::{Defect, DefectKind};
-use almandine_cluster::health::{
-    Capabilities, Relation, count, shortfalls, shortfalls_without_report,
-};
 use almandine_cluster::topology::{ExternalPrimary, SettingKind, Site};
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::node::Node;
+use almandine_health::defect::{Defect, DefectKind};
+use almandine_health::{Capabilities, Relation, count, shortfalls, shortfalls_without_report};
 use almandine_protocol::Value;
 use almandine_resources::moment::now_ms;
 use tokio::time::{Instant, sleep, timeout};

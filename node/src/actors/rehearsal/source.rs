@@ -5,11 +5,11 @@ use std::io;
 
 use almandine_acl::{AclSnapshot, Defaults};
 use almandine_catalog::params::{Params, Successor};
-use almandine_cluster::health::{Capabilities, UserLogins};
 use almandine_cluster::site::parse_users;
 use almandine_cluster::topology::{SettingKind, Site};
 use almandine_engine::commands::table;
 use almandine_engine::node::Node;
+use almandine_health::{Capabilities, UserLogins};
 use almandine_journal::replication::requirements;
 use almandine_protocol::{Value, info_field};
 

@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 use actix::{
     Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, SpawnHandle, WrapFuture,
 };
-use almandine_cluster::defect::DefectKind;
 use almandine_engine::node::Node;
+use almandine_health::defect::DefectKind;
 use almandine_platform::process;
 use almandine_resources::moment::now_ms;
 use almandine_token::{Check, KeySet, Verdict};

@@ -9,6 +9,7 @@ use std::ffi::{c_int, c_void};
 use std::sync::LazyLock;
 use std::{ptr, slice};
 
+use almandine_cluster::planted::PLANTED;
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 
@@ -44,8 +45,10 @@ impl Fiber {
         // The ABI requires the first word to point to itself.
         control[..8].copy_from_slice(&thread_pointer.to_ne_bytes());
         let stack = DefaultStack::new(STACK_BYTES).expect("memory for a stack");
-        let coroutine = Coroutine::with_stack(stack, |yielder, ()| {
+        let bug = PLANTED.get();
+        let coroutine = Coroutine::with_stack(stack, move |yielder, ()| {
             YIELDER.set(yielder);
+            PLANTED.set(bug);
             body();
         });
         Fiber {

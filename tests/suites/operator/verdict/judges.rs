@@ -4,7 +4,7 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use almandine_cluster::health::Health;
+use almandine_health::Health;
 use almandine_tests::exposition::Exposition;
 use almandine_tests::process::{Directory, Tool, retry};
 use serde_json::{Value, json};

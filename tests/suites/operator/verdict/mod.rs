@@ -7,7 +7,7 @@ mod stage;
 use std::fs;
 use std::os::unix::fs::{FileExt, PermissionsExt};
 
-use almandine_cluster::health::Health::{self, Degraded, Healthy, Unavailable};
+use almandine_health::Health::{self, Degraded, Healthy, Unavailable};
 use almandine_tests::authority::CertificateAuthority;
 use almandine_tests::cluster::Port;
 use almandine_tests::process::{Directory, LinkFault, Server, Tool, build};

@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use almandine_cluster::health::{Recency, VOTERS_MIN, WriteRefusal};
+use almandine_health::{Recency, VOTERS_MIN, WriteRefusal};
 use almandine_protocol::Value;
 use anyhow::{Context, Result, ensure};
 

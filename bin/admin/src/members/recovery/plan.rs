@@ -1,8 +1,8 @@
 //! Decides, from one survey of the nodes, which of them a recovery promotes.
 
-use almandine_cluster::health::Facts;
 use almandine_cluster::replication_ids::History;
 use almandine_cluster::slot::SlotSet;
+use almandine_health::Facts;
 use anyhow::{Result, bail, ensure};
 
 use crate::deployment::{Deployment, Node, Role, State};

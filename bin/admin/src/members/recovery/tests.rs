@@ -1,6 +1,6 @@
 //! The choices that `docs/guides/runbooks/quorum-lost.md` and the runbooks on a lost quorum and a missing primary describe.
 
-use almandine_cluster::health::NodeHealth;
+use almandine_health::NodeHealth;
 
 use super::*;
 use crate::deployment::Vote;

@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use almandine_cluster::defect::DefectKind;
-use almandine_cluster::health::{FENCE_REMEDY, Fitness};
+use almandine_health::defect::DefectKind;
+use almandine_health::{FENCE_REMEDY, Fitness};
 use anyhow::{Context, Result, bail, ensure};
 
 use super::{

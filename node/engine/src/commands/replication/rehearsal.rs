@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use almandine_acl::member;
 use almandine_catalog::CommandError;
-use almandine_cluster::health::UserLogins;
+use almandine_health::UserLogins;
 use almandine_journal::replication::requirements::ReplicaRequirements;
 
 use crate::commands::{CommandResult, NodeCall};

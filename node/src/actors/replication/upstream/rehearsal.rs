@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use almandine_cluster::health::Capabilities;
 use almandine_cluster::id::NodeId;
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::node::Node;
+use almandine_health::Capabilities;
 use almandine_journal::replication::requirements::ReplicaRequirements;
 use almandine_protocol::Value;
 use almandine_resources::moment::now_ms;

@@ -39,7 +39,7 @@ pub use self::successor::{
 };
 pub use self::text::{count, list};
 pub use self::tolerance::Tolerance;
-pub use crate::view::HomeWait;
+pub use almandine_cluster::view::HomeWait;
 
 /// The share of `maxmemory` or `maxclients`, in percent, above which a node is reported.
 const NEARLY_FULL: u64 = 90;

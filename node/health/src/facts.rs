@@ -6,8 +6,8 @@ use serde::Serialize;
 
 use super::{Copies, Fitness, NodeHealth, Redundancy, SiteFacts, State, Vitals};
 use crate::defect::{Defect, DefectKind};
-use crate::id::NodeId;
-use crate::slot::SLOTS;
+use almandine_cluster::id::NodeId;
+use almandine_cluster::slot::SLOTS;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]

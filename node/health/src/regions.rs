@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Facts, Finding, Health, Mode, NodeFacts, Recency, Redundancy, Role, State, VOTERS_MIN, list,
 };
-use crate::view::HomeWait;
+use almandine_cluster::view::HomeWait;
 
 /// Longer than the interval between heartbeats, plus that between the samples of the lag.
 const SILENCE_MAX_MS: u64 = 3000;

@@ -4,9 +4,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::failover::Cause;
-use crate::topology::{SiteCause, SiteRole};
-use crate::view::OVERDUE_PRIMARY;
+use almandine_cluster::failover::Cause;
+use almandine_cluster::topology::{SiteCause, SiteRole};
+use almandine_cluster::view::OVERDUE_PRIMARY;
 
 const REMOVAL_MS: u64 = 60_000;
 

@@ -91,6 +91,8 @@ features! {
 impl ClusterVersion {
     /// Supported by every release.
     pub const BASE: ClusterVersion = Feature::Base.version();
+    /// The version of the previous release. A peer with a lower one is refused, so every member supports it.
+    pub const PREVIOUS: ClusterVersion = ClusterVersion(18);
     /// The highest version that this release supports.
     pub const SUPPORTED: ClusterVersion = Feature::ALL[Feature::ALL.len() - 1].version();
 

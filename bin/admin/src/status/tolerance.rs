@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use almandine_health::{self, Facts};
+use almandine_health::{self as health, Facts};
 use serde::Serialize;
 
 use super::losses::{self, Loss};

@@ -3,7 +3,7 @@
 use almandine_cluster::slot::SLOTS;
 use almandine_engine::report::NodeReport;
 pub(super) use almandine_health::Health;
-use almandine_health::{self, Facts, Mode, NodeFacts, NodeHealth, Role, Tolerance};
+use almandine_health::{self as health, Facts, Mode, NodeFacts, NodeHealth, Role, Tolerance};
 use serde::Serialize;
 
 use super::NodeStatus;

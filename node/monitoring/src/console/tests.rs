@@ -5,7 +5,7 @@ use almandine_cluster::view::Verdict;
 use almandine_engine::cluster::testing::{cluster_view, node as id};
 use almandine_engine::commands::table;
 use almandine_engine::node::Node;
-use almandine_health::{self, WriteRefusal};
+use almandine_health::{self as health, WriteRefusal};
 
 use super::assessment::Health;
 use super::timeline::EVENTS_MAX;

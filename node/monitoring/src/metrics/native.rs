@@ -13,7 +13,7 @@ use almandine_engine::report::health::Health;
 use almandine_engine::report::members::{self, Members, ShardMembers};
 use almandine_engine::report::progress::Progress;
 use almandine_health::defect::DefectKind;
-use almandine_health::{self, DiskVitals, WriteRefusal};
+use almandine_health::{self as health, DiskVitals, WriteRefusal};
 use almandine_platform::process;
 
 use super::exposition::{Exposition, Kind};

@@ -26,7 +26,7 @@ pub struct BackupSlots {
     pub owned: SlotSet,
     /// Slots of other shards for which a migration may have left keys in the backup.
     pub copies: SlotSet,
-    /// The whole databases of the cluster, also those on other shards. Releases before 0.10.0 list none.
+    /// The whole databases of the cluster, also those on other shards. `None` if the manifest does not list them.
     pub homes: Option<Homes>,
 }
 

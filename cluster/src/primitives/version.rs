@@ -100,12 +100,6 @@ impl ClusterVersion {
     pub fn supports(self, feature: Feature) -> bool {
         self >= feature.version()
     }
-
-    /// Whether a log entry can have this version.
-    pub(crate) fn has_log_entries(self) -> bool {
-        let mut features = Feature::ALL.iter();
-        features.any(|feature| feature.version() == self && feature.writes_to_log())
-    }
 }
 
 impl Default for ClusterVersion {

@@ -12,7 +12,7 @@ use crate::topology::Topology;
 /// Where a node's data comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Provenance {
-    /// The directory was written by a release that kept no such record.
+    /// The metadata store has no record. The node may have served, and its data counts as that of epoch 0.
     #[default]
     Unrecorded,
     /// The node has neither served as a primary nor completed a sync.
@@ -33,7 +33,7 @@ pub struct Lineage {
     /// A replication ID in the history of the data files.
     pub replid: Id,
     /// The replication ID of a full resync that is replacing the data files. The metadata store and those files cannot
-    /// change atomically, so files with either ID count. Stored separately, which lets earlier releases read the rest.
+    /// change atomically, so files with either ID count. It is stored under a separate key.
     #[serde(skip)]
     pub incoming: Option<Id>,
 }

@@ -40,7 +40,7 @@ impl Id {
     }
 
     /// Whether the node that writes under this ID spells expiries and evictions differently from a client's deletions.
-    /// Standalone nodes, Redis and earlier releases do not.
+    /// Standalone nodes and Redis do not.
     pub fn is_marked(self) -> bool {
         self.0.ends_with(&MARK)
     }

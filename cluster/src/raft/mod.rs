@@ -12,6 +12,7 @@
 
 mod generation;
 mod log;
+mod migrations;
 mod nesting;
 mod rank;
 pub mod record;

@@ -2,9 +2,7 @@
 //! some of its writes, which are then called *independent*.
 //!
 //! ```text
-//!   d             the dataset's origin and the last takeover; earlier releases ignore this key
-//!   r             the replication ID of a full resync that is replacing the data files; they ignore this one too
-//!   p             the last promise of a successor in a durable pair; they ignore this one too
+//!   d, r, p       the local state (migrations.rs)
 //!   x             not the state machine's: the node's record of having written nodes.conf
 //!   i             the node's identity, cluster and generation
 //!   h             Raft hard state: term, vote and commit index (protobuf)
@@ -16,16 +14,16 @@ use std::collections::BTreeMap;
 
 use protobuf::Message as _;
 use raft::eraftpb::{ConfState, Entry, HardState};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use super::migrations::{local_state_writes, read_local_state};
 use super::state::State;
 use super::{Log, LogChanges};
 use crate::encoding::{decode, encode};
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::planted::Bug;
 use crate::provenance::Provenance;
-use crate::topology::{Address, Kind, RaftId};
+use crate::topology::{Address, Kind, RaftId, decode_snapshot, encode_snapshot};
 
 /// A key and its new value. `None` deletes the key.
 pub type Write = (Vec<u8>, Option<Vec<u8>>);
@@ -33,9 +31,6 @@ pub type Write = (Vec<u8>, Option<Vec<u8>>);
 /// All keys with their values.
 pub type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
-const LOCAL_STATE: &[u8] = b"d";
-const INCOMING: &[u8] = b"r";
-const RETAINED: &[u8] = b"p";
 const IDENTITY: &[u8] = b"i";
 const HARD_STATE: &[u8] = b"h";
 const SNAPSHOT: &[u8] = b"s";
@@ -77,18 +72,16 @@ pub struct Identity {
     pub newer_generation: Option<Generation>,
     /// How many times the node has been started.
     pub incarnation: u64,
-    /// The replication group's name. `None` in cluster mode, and then omitted for compatibility with earlier releases.
+    /// The replication group's name. `None` in cluster mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
 }
 
 /// Facts about this node that are not in the Raft log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct LocalState {
     pub(crate) provenance: Provenance,
     pub(crate) takeover: Option<Takeover>,
-    /// Stored separately, which lets earlier releases read the rest.
-    #[serde(skip)]
     pub(crate) retained: Option<Retained>,
 }
 
@@ -149,33 +142,6 @@ pub(crate) fn identity_write(identity: &Identity) -> Write {
     (IDENTITY.to_vec(), Some(encode(identity)))
 }
 
-/// Returns the writes that change the stored local state from `old` to `new`.
-pub(crate) fn local_state_writes(old: &LocalState, new: &LocalState) -> Vec<Write> {
-    let mut writes = vec![(LOCAL_STATE.to_vec(), Some(encode(new)))];
-    let incoming = new.provenance.incoming();
-    if incoming != old.provenance.incoming() {
-        writes.push((INCOMING.to_vec(), incoming.as_ref().map(encode)));
-    }
-    if new.retained != old.retained {
-        writes.push((RETAINED.to_vec(), new.retained.as_ref().map(encode)));
-    }
-    writes
-}
-
-pub(crate) fn read_local_state(records: &Records) -> Result<LocalState, Damaged> {
-    let mut local_state: LocalState = read_optional(records, LOCAL_STATE)?.unwrap_or_default();
-    if let Provenance::Synced(lineage) = &mut local_state.provenance {
-        lineage.incoming = read_optional(records, INCOMING)?;
-    }
-    local_state.retained = read_optional(records, RETAINED)?;
-    Ok(local_state)
-}
-
-fn read_optional<T: DeserializeOwned>(records: &Records, key: &[u8]) -> Result<Option<T>, Damaged> {
-    let value = records.get(key).map(|bytes| decode(bytes)).transpose();
-    value.map_err(|error| Damaged(error.0))
-}
-
 /// Encodes a snapshot of the applied state.
 pub(crate) fn snapshot_write(log: &Log) -> Write {
     let snapshot = StoredSnapshot {
@@ -185,8 +151,7 @@ pub(crate) fn snapshot_write(log: &Log) -> Write {
         learners: log.conf().learners.clone(),
         state: log.state().clone(),
     };
-    let mut bytes = encode(&snapshot);
-    snapshot.state.topology.append_annex(&mut bytes);
+    let bytes = encode_snapshot(&snapshot, &snapshot.state.topology);
     (SNAPSHOT.to_vec(), Some(bytes))
 }
 
@@ -244,10 +209,8 @@ pub(crate) fn read(records: &Records) -> Result<(Identity, Log, std::ops::Range<
         records.get(name).ok_or_else(missing)
     };
     let identity: Identity = decode(find(IDENTITY)?).map_err(|error| Damaged(error.0))?;
-    let stored = find(SNAPSHOT)?;
-    let mut snapshot: StoredSnapshot = decode(stored).map_err(|error| Damaged(error.0))?;
-    let topology = &mut snapshot.state.topology;
-    topology.read_annex(stored).map_err(Damaged)?;
+    let snapshot = decode_snapshot::<StoredSnapshot>(find(SNAPSHOT)?, |it| &mut it.state.topology);
+    let snapshot = snapshot.map_err(|error| Damaged(error.0))?;
     let hard = HardState::parse_from_bytes(find(HARD_STATE)?);
     let mut hard = hard.map_err(|error| Damaged(error.to_string()))?;
     let first = snapshot.last_compacted.0 + 1;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::encoding::{DecodeError, decode, encode};
+use crate::encoding::DecodeError;
 use crate::id::{NodeId, ShardId};
 use crate::planted::Bug;
 use crate::record::Retained;
@@ -12,6 +12,7 @@ use crate::refusal::Refusal;
 use crate::slot::SlotSet;
 use crate::topology::{
     AckMode, Admission, Applied, Change, Counters, ForgetAction, InSync, RaftId, Role, Topology,
+    decode_snapshot, encode_snapshot,
 };
 use crate::version::ClusterVersion;
 
@@ -63,7 +64,7 @@ pub struct JoinRequest {
 }
 
 /// A Raft membership change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Membership {
     /// Adds a node as a learner.
     Admit(JoinRequest),
@@ -74,7 +75,6 @@ pub(crate) enum Membership {
     /// Removes the old Raft ID of a node that has lost its log, before it is admitted again.
     Supersede(RaftId),
     /// Removes a member; see [`Proposal::Forget`] and [`Proposal::Leave`].
-    #[serde(rename = "Dismiss")]
     Remove(Request),
 }
 
@@ -117,15 +117,11 @@ impl State {
     }
 
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
-        let mut bytes = encode(self);
-        self.topology.append_annex(&mut bytes);
-        bytes
+        encode_snapshot(self, &self.topology)
     }
 
     pub(crate) fn from_bytes(bytes: &[u8]) -> Result<State, DecodeError> {
-        let mut state: State = decode(bytes)?;
-        state.topology.read_annex(bytes).map_err(DecodeError)?;
-        Ok(state)
+        decode_snapshot(bytes, |state: &mut State| &mut state.topology)
     }
 
     /// Returns the last request of the node that has been applied or refused.
@@ -145,7 +141,7 @@ impl State {
 
     /// Applies a committed request. Returns `None` if it is a duplicate or comes from a non-member.
     pub(super) fn apply_request(&mut self, request: &Request) -> Option<RequestResult> {
-        // Even a refused entry stays in the log, where an earlier release could not read it.
+        // Even a refused entry stays in the log, where every member must be able to read it.
         self.topology.raise_version(request.proposal.version());
         if !self.is_new(request) {
             return None;

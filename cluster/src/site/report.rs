@@ -30,7 +30,7 @@ pub struct Report {
     /// Whether the reply should have the settings, unless the sender has copied them.
     pub wants_settings: bool,
     pub settings: Option<Arc<Settings>>,
-    /// Missing if the sender's release has no databases in a cluster.
+    /// `None` from a replication group, and from a cluster that does not support databases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) databases: Option<DatabaseLayout>,
     /// Whether some node of the sender's site may not know that layout yet.

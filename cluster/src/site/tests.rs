@@ -10,7 +10,7 @@ use crate::topology::{
     Address, Admission, Change, Claim, Kind, SiteChange, SiteRefusal, SiteRole, SwitchStage,
     Topology,
 };
-use crate::version::Feature;
+use crate::version::ClusterVersion;
 use crate::view::EndpointType;
 
 const LOW: &str = "0-8191";
@@ -53,7 +53,7 @@ fn deployment(first: u8) -> Topology {
             })
             .unwrap();
     }
-    topology.raise_version(Feature::Sites.version());
+    topology.raise_version(ClusterVersion(13));
     topology
 }
 

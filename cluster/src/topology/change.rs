@@ -14,11 +14,10 @@ use crate::id::{NodeId, ShardId};
 use crate::planted::Bug;
 use crate::refusal::Refusal;
 use crate::slot::{Slot, SlotSet};
-use crate::version::{ClusterVersion, Feature};
 
 /// A change to the topology. It is validated when it is applied, because the proposer's view may be stale. Applying the
-/// same change twice is harmless.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// same change twice is harmless. `migrations` has the stored form and the cluster version of each change.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
     /// CLUSTER ADDSLOTS: assigns unowned slots.
     AddSlots { node: NodeId, slots: SlotSet },
@@ -40,10 +39,8 @@ pub enum Change {
         from: NodeId,
     },
     /// CLUSTER SETSLOT STABLE.
-    #[serde(rename = "CloseSlot")]
     MarkStable { node: NodeId, slot: Slot },
     /// CLUSTER SETSLOT NODE, run on the node `by`.
-    #[serde(rename = "GiveSlots")]
     AssignSlots {
         by: NodeId,
         slots: SlotSet,
@@ -57,7 +54,6 @@ pub enum Change {
     /// CLUSTER BUMPEPOCH.
     BumpEpoch { node: NodeId },
     /// Carries over a joining node's slots and epoch, as far as they are not taken in this cluster.
-    #[serde(rename = "Bring")]
     AdoptSlots {
         node: NodeId,
         slots: SlotSet,
@@ -75,13 +71,16 @@ pub enum Change {
         expected_epoch: u64,
         candidate: NodeId,
     },
-    /// Sets the shard's acknowledgement mode and in-sync set, or carries a [`CopiesUpdate`].
+    /// Sets the shard's acknowledgement mode and in-sync set.
     SetInSync(InSync),
+    /// Updates the records about the copies of a shard's data.
+    Copies {
+        shard: ShardId,
+        update: CopiesUpdate,
+    },
     /// Updates a node's address.
-    #[serde(rename = "Move")]
     SetAddress { node: NodeId, address: Address },
     /// REPLICAOF on the primary of a replication group: starts or stops replication from an external server.
-    #[serde(rename = "FollowOutside")]
     SetExternalPrimary {
         node: NodeId,
         external_primary: Option<ExternalPrimary>,
@@ -114,25 +113,6 @@ pub enum Change {
 }
 
 impl Change {
-    /// Returns the version that every member must support before the log may contain this change.
-    pub fn version(&self) -> ClusterVersion {
-        match self {
-            Change::Settings(update) => update
-                .entries
-                .keys()
-                .map(|key| key.feature().version())
-                .fold(Feature::Managed.version(), Ord::max),
-            Change::Migration { .. } | Change::Goal { .. } => Feature::Managed.version(),
-            Change::SetClientAddress { .. } => Feature::ClientAddresses.version(),
-            Change::Site { .. } => Feature::Sites.version(),
-            Change::Database(DatabaseChange::Restore(_)) => Feature::RestoredKinds.version(),
-            Change::Database(_) => Feature::Databases.version(),
-            Change::RaiseLeaseLimit { .. } => Feature::Regions.version(),
-            Change::SetMemberKey { .. } => Feature::MemberKeys.version(),
-            _ => ClusterVersion::BASE,
-        }
-    }
-
     /// CLUSTER FAILOVER FORCE or TAKEOVER.
     pub fn forced(
         shard: ShardId,
@@ -185,10 +165,6 @@ impl Topology {
 
     /// Applies a change atomically.
     pub fn apply(&mut self, change: &Change) -> Result<Applied, Refusal> {
-        // Earlier releases refuse this change, so none of the steps below may run for it.
-        if let Some((shard, update)) = CopiesUpdate::of(change) {
-            return self.update_copies(shard, update).map(|()| Applied::Done);
-        }
         self.require_no_migration(change)?;
         self.site()
             .map_or(Ok(()), |site| site.check_allows(change))?;
@@ -237,6 +213,8 @@ impl Topology {
                 candidate,
             } => self.promote(*shard, *expected_epoch, *candidate, |_, _| true),
             Change::SetInSync(update) => self.set_in_sync(update),
+            // The records are only advice, so the rest of the topology must not change with them.
+            Change::Copies { shard, update } => return self.update_copies(*shard, update),
             Change::SetClientAddress { node, address } => {
                 self.set_client_address(*node, *address);
                 Ok(())

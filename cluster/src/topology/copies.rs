@@ -1,32 +1,16 @@
 //! What the Raft log records about the copies of a shard's data: which replicas are stale, which members save no
 //! files, and how many members a group should have.
 //!
-//! A deployment needs these records at the defaults, so writing one must not rule out a rollback. They therefore travel
-//! in a form that earlier releases can decode and that changes nothing there:
-//!
-//! - A log entry is a `SetInSync` with a revision that no shard ever has. Earlier releases refuse it as outdated.
-//! - A snapshot is followed by an annex. Earlier releases stop reading before it.
-//!
-//! Members can thus disagree on the records while releases are mixed, so no other change may depend on them. They only
-//! advise the node that chooses a successor, and the operator.
+//! The records only advise the operator and the node that chooses a successor. No other change may depend on them,
+//! because a member may have compacted its log without them, and so disagree with its peers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{AckMode, Change, InSync, Role, Topology};
-use crate::encoding::{decode, encode};
+use super::{Applied, Change, Role, Topology};
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
-
-/// The values of [`InSync::expected_revision`] that select a [`CopiesUpdate`].
-const STALE: u64 = u64::MAX;
-const DISKLESS: u64 = u64::MAX - 1;
-const SAVES_FILES: u64 = u64::MAX - 2;
-const SIZE: u64 = u64::MAX - 3;
-const SHORT_OF_SIZE: u64 = u64::MAX - 4;
-/// Ends a snapshot that has an annex. The length of the annex precedes it.
-const ANNEX_MARK: &[u8; 8] = b"ALMcopy1";
 
 /// The records of one shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,42 +43,11 @@ pub enum CopiesUpdate {
 }
 
 impl CopiesUpdate {
-    /// Returns the change that carries this update.
     pub fn into_change(self, shard: ShardId) -> Change {
-        let (expected_revision, expected_epoch, replicas) = match self {
-            CopiesUpdate::Stale(epoch, replicas) => (STALE, epoch, replicas),
-            CopiesUpdate::Diskless(node) => (DISKLESS, 0, BTreeSet::from([node])),
-            CopiesUpdate::SavesFiles(node) => (SAVES_FILES, 0, BTreeSet::from([node])),
-            CopiesUpdate::Size(size) => {
-                let revision = if size.is_short { SHORT_OF_SIZE } else { SIZE };
-                (revision, size.members, BTreeSet::new())
-            }
-        };
-        Change::SetInSync(InSync {
+        Change::Copies {
             shard,
-            expected_epoch,
-            expected_revision,
-            ack_mode: AckMode::Async,
-            replicas,
-        })
-    }
-
-    /// Returns the update that a change carries, if any.
-    pub fn of(change: &Change) -> Option<(ShardId, CopiesUpdate)> {
-        let Change::SetInSync(carrier) = change else {
-            return None;
-        };
-        let update = match carrier.expected_revision {
-            STALE => CopiesUpdate::Stale(carrier.expected_epoch, carrier.replicas.clone()),
-            DISKLESS => CopiesUpdate::Diskless(*carrier.replicas.first()?),
-            SAVES_FILES => CopiesUpdate::SavesFiles(*carrier.replicas.first()?),
-            SIZE | SHORT_OF_SIZE => CopiesUpdate::Size(GroupSize {
-                members: carrier.expected_epoch,
-                is_short: carrier.expected_revision == SHORT_OF_SIZE,
-            }),
-            _ => return None,
-        };
-        Some((carrier.shard, update))
+            update: self,
+        }
     }
 }
 
@@ -102,12 +55,12 @@ impl Topology {
     pub(super) fn update_copies(
         &mut self,
         id: ShardId,
-        update: CopiesUpdate,
-    ) -> Result<(), Refusal> {
+        update: &CopiesUpdate,
+    ) -> Result<Applied, Refusal> {
         let replicas = BTreeSet::from_iter(self.replicas(id).map(|(node, _)| node));
         let shard = self.shards.get_mut(&id).ok_or(Refusal::UnknownShard(id))?;
         let (primary, epoch, copies) = (shard.primary, shard.epoch, &mut shard.copies);
-        match update {
+        match update.clone() {
             CopiesUpdate::Stale(expected, _) if expected != epoch => {
                 return Err(Refusal::StaleEpoch {
                     shard: id,
@@ -125,7 +78,7 @@ impl Topology {
         copies
             .diskless
             .retain(|node| replicas.contains(node) || *node == primary);
-        Ok(())
+        Ok(Applied::Done)
     }
 
     /// Returns the only shard of a replication group, and the size that is recorded there.
@@ -160,44 +113,13 @@ impl Topology {
             shard.copies.stale.insert(node);
         }
     }
-
-    /// Appends the records of all shards to an encoded snapshot, unless there are none.
-    pub(crate) fn append_annex(&self, snapshot: &mut Vec<u8>) {
-        let records = self.shards.iter().map(|(id, shard)| (*id, &shard.copies));
-        let records = BTreeMap::from_iter(records.filter(|(_, it)| **it != Copies::default()));
-        if !records.is_empty() {
-            let annex = encode(&records);
-            snapshot.extend_from_slice(&annex);
-            snapshot.extend_from_slice(&(annex.len() as u64).to_be_bytes());
-            snapshot.extend_from_slice(ANNEX_MARK);
-        }
-    }
-
-    /// Restores the records from the snapshot that this topology was decoded from.
-    pub(crate) fn read_annex(&mut self, snapshot: &[u8]) -> Result<(), String> {
-        let Some(rest) = snapshot.strip_suffix(ANNEX_MARK) else {
-            return Ok(());
-        };
-        let annex = rest.split_last_chunk().and_then(|(rest, length)| {
-            let length = usize::try_from(u64::from_be_bytes(*length)).ok()?;
-            rest.get(rest.len().checked_sub(length)?..)
-        });
-        let annex = annex.ok_or("the annex of the snapshot has an invalid length")?;
-        let records: BTreeMap<ShardId, Copies> = decode(annex).map_err(|error| error.0)?;
-        for (id, copies) in records {
-            let shard = self.shards.get_mut(&id);
-            shard.ok_or("the annex names an unknown shard")?.copies = copies;
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::failover::TwoNodePolicy;
     use crate::failover::tests::plan::{ClusterShape, build_topology, node, shard};
-    use crate::raft::state::State;
 
     const SHORT: GroupSize = GroupSize {
         members: 4,
@@ -205,7 +127,7 @@ mod tests {
     };
 
     /// Node 0 is the primary, node 1 is stale, and node 2 saves no files.
-    fn topology() -> Topology {
+    pub(in crate::topology) fn topology() -> Topology {
         let plan = ClusterShape {
             shards: vec![3],
             witnesses: 0,
@@ -218,7 +140,7 @@ mod tests {
         topology
     }
 
-    fn changes(epoch: u64) -> [Change; 4] {
+    pub(in crate::topology) fn changes(epoch: u64) -> [Change; 4] {
         let updates = [
             CopiesUpdate::Stale(epoch, [node(1), node(7)].into()),
             CopiesUpdate::Diskless(node(2)),
@@ -229,29 +151,13 @@ mod tests {
     }
 
     #[test]
-    fn the_records_survive_a_snapshot_that_earlier_releases_can_read() {
-        let state = State::new(topology());
+    fn only_members_of_the_shard_are_recorded() {
         let copies = Copies {
             stale: [node(1)].into(),
             diskless: [node(2)].into(),
             size: SHORT,
         };
-        assert_eq!(state.topology.shards()[&shard(0)].copies, copies);
-        let bytes = state.to_bytes();
-        assert_eq!(State::from_bytes(&bytes), Ok(state.clone()));
-        let earlier: State = decode(&bytes).expect("the annex is ignored");
-        assert!(bytes.starts_with(&earlier.to_bytes()) && earlier != state);
-    }
-
-    #[test]
-    fn an_earlier_release_refuses_each_update_and_changes_nothing() {
-        let before = topology();
-        for change in changes(before.shards()[&shard(0)].epoch) {
-            let (Change::SetInSync(carrier), mut after) = (&change, before.clone()) else {
-                panic!("{change:?} is unknown to earlier releases");
-            };
-            assert!(after.set_in_sync(carrier).is_err() && after == before);
-        }
+        assert_eq!(topology().shards()[&shard(0)].copies, copies);
     }
 
     #[test]
@@ -283,27 +189,5 @@ mod tests {
 
         topology.apply(&sized(2)).expect("the update is valid");
         assert_eq!(topology.resizing_for_removal(node(2)), None);
-    }
-
-    #[test]
-    fn a_damaged_annex_is_an_error_and_no_panic() {
-        let mut annex = Vec::new();
-        topology().append_annex(&mut annex);
-        for at in 0..annex.len() {
-            for byte in [0, 0x7f, 0xdd, 0xff] {
-                let mut damaged = annex.clone();
-                damaged[at] = byte;
-                let _ = topology().read_annex(&damaged);
-            }
-        }
-        assert!(topology().read_annex(&annex[1..]).is_err());
-    }
-
-    #[test]
-    fn the_entries_and_the_annex_keep_their_bytes() {
-        let mut bytes = encode(&changes(7));
-        topology().append_annex(&mut bytes);
-        let golden = include_bytes!("../../../tests/data/golden/copies-17.msgpack");
-        assert_eq!(bytes, golden);
     }
 }

@@ -1,44 +1,32 @@
-//! The part of the topology that needs every member to support `Feature::Managed`: atomic slot
-//! migrations, the target set with CLUSTER LAYOUT (the *goal*) and cluster-wide settings.
+//! The part of the topology beyond members, roles and slot owners: atomic slot migrations, the target set with CLUSTER
+//! LAYOUT (the *goal*), cluster-wide settings and the like.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-use serde::{Deserialize, Serialize};
 
 use super::{ClientAddress, Databases, Goal, MemberKey, Migrations, Settings, Site, Topology};
 use crate::id::NodeId;
 use crate::version::ClusterVersion;
 
-/// The bounds of the lease limit: the shortest and the longest lease of `failover`. Every release must apply a log entry
+/// The bounds of the lease limit: the shortest and the longest lease of `failover`. Every node must apply a log entry
 /// in the same way, so they are part of the log's format.
 const LEASE_LIMIT_MIN_MS: u64 = 500;
 const LEASE_LIMIT_MAX_MS: u64 = 2000;
 
-/// Has its default value, and is not serialized, until the cluster version is raised.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Has its default value until the cluster version is raised.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Managed {
-    version: ClusterVersion,
+    pub(super) version: ClusterVersion,
     pub(super) migrations: Migrations,
     pub(super) goal: Option<Goal>,
     /// Counts the changes of `goal`.
     pub(super) goal_revision: u64,
     /// Shared between clones, because every change of the topology is published as a clone.
     pub(super) settings: Arc<Settings>,
-    /// Empty before `Feature::ClientAddresses`.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) client_addresses: BTreeMap<NodeId, ClientAddress>,
-    /// Serialized after this struct, whose last field is optional.
-    #[serde(skip)]
     pub(super) site: Option<Box<Site>>,
-    /// Serialized after `site`.
-    #[serde(skip)]
     pub(super) databases: Databases,
-    /// Serialized after `databases`.
-    #[serde(skip)]
     pub(super) lease_limit_ms: Option<u64>,
-    /// Serialized after `lease_limit_ms`.
-    #[serde(skip)]
     pub(super) member_keys: BTreeMap<NodeId, MemberKey>,
 }
 

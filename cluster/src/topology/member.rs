@@ -29,7 +29,7 @@ pub struct Address {
     /// deserialization checks [`Address::is_hostname`].
     #[serde(deserialize_with = "hostname")]
     pub hostname: String,
-    /// The TLS client port, or 0 if there is none. Omitted if 0, for compatibility with earlier releases.
+    /// The TLS client port, or 0 if there is none.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub tls_port: u16,
 }

@@ -9,14 +9,13 @@ mod counters;
 mod databases;
 mod epoch;
 mod goal;
-mod image;
 mod in_sync;
 mod label;
 mod layout;
 mod managed;
 mod member;
 mod member_keys;
-mod migration;
+mod migrations;
 mod pairing;
 pub mod refusal;
 mod roster;
@@ -24,6 +23,7 @@ mod settings;
 mod shard;
 mod shards;
 mod site;
+mod slot_migration;
 mod slots;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -45,10 +45,7 @@ pub use layout::Layout;
 pub(crate) use layout::slot_share;
 pub use member::{Address, Admission, Kind, Member, RaftId};
 pub use member_keys::MemberKey;
-pub use migration::{
-    Attempt, Confirmed, Migration, MigrationChange, MigrationPhase, MigrationRequest,
-    MigrationSide, Migrations,
-};
+pub(crate) use migrations::{decode_snapshot, encode_snapshot};
 pub use settings::{
     HOME_REGION, Setting, SettingKey, SettingKind, SettingValue, Settings, SettingsDigest,
     SettingsUpdate,
@@ -60,18 +57,22 @@ pub use site::{
     Claim, MirrorState, Pair, PeerKind, PeerNode, Site, SiteCause, SiteChange, SiteRefusal,
     SiteRole, Switch, SwitchStage,
 };
+pub use slot_migration::{
+    Attempt, Confirmed, Migration, MigrationChange, MigrationPhase, MigrationRequest,
+    MigrationSide, Migrations,
+};
 pub use slots::EmptyShardPolicy;
 
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::planted::Bug;
 use crate::refusal::Refusal;
-use image::SerializedTopology;
 use managed::Managed;
+use migrations::StoredTopology;
 use roster::Roster;
 
 /// The replicated cluster configuration. Deserialization validates it with [`Topology::check`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "SerializedTopology", into = "SerializedTopology")]
+#[serde(try_from = "StoredTopology", into = "StoredTopology")]
 pub struct Topology {
     pub cluster: ClusterId,
     /// The highest epoch that was ever given to a shard.

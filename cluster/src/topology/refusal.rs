@@ -60,7 +60,7 @@ pub enum Refusal {
     StaleSettings,
     /// The cluster-wide settings would exceed this many bytes.
     SettingsTooLarge(usize),
-    /// The given node may run a release that is too old to decode the log.
+    /// The given node may not support the cluster version of the entry.
     NeedsUpgrade(NodeId),
     /// The change conflicts with the pairing of two sites.
     Site(SiteRefusal),

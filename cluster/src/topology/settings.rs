@@ -9,9 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::Topology;
 use crate::encoding::bytes;
 use crate::refusal::Refusal;
-use crate::version::Feature;
 
-/// Limit on all settings together, and on one update, without [`SettingKind::Extension`], in bytes.
+/// Limit on all settings together, and on one update, until [`SettingsUpdate::extend_settings`] raises it, in bytes.
 const BYTES_MAX: usize = 512 << 10;
 /// Limit on all settings together. A Raft snapshot must fit in one bus frame.
 const EXTENDED_BYTES_MAX: usize = 3 << 20;
@@ -37,7 +36,7 @@ pub enum SettingKind {
     Alias,
     /// The words of a spelling dictionary.
     Dictionary,
-    /// Marks settings that earlier releases would refuse for their size, or could not interpret. It has no value.
+    /// A mark without a value, which raises the cluster version or the limits on the size of the settings.
     Extension,
 }
 
@@ -124,17 +123,6 @@ impl SettingKind {
     }
 }
 
-impl SettingKey {
-    pub(super) fn feature(&self) -> Feature {
-        match self.kind {
-            SettingKind::Index | SettingKind::Alias => Feature::Search,
-            SettingKind::Extension if *self == languages() => Feature::SearchLanguages,
-            SettingKind::Dictionary | SettingKind::Extension => Feature::SearchOptions,
-            _ => Feature::Managed,
-        }
-    }
-}
-
 impl fmt::Display for SettingKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} '{}'", self.kind.name(), self.name.escape_ascii())
@@ -161,34 +149,10 @@ impl fmt::Debug for SettingValue {
     }
 }
 
-fn extension() -> SettingKey {
-    SettingKind::Extension.key(b"search")
-}
-
-fn languages() -> SettingKey {
-    SettingKind::Extension.key(b"languages")
-}
-
-impl SettingsUpdate {
-    /// Adds a mark that keeps out the releases without [`Feature::SearchLanguages`].
-    pub fn require_search_languages(&mut self) {
-        self.entries
-            .insert(languages(), Some(SettingValue::Defined(Vec::new())));
-    }
-
-    /// Adds the mark of [`SettingKind::Extension`].
-    pub fn extend_settings(&mut self) {
-        self.entries
-            .insert(extension(), Some(SettingValue::Defined(Vec::new())));
-    }
-}
-
 impl Settings {
     /// Fails if an update, or the settings after it, would be too large.
     pub fn check_size(&self, update: &SettingsUpdate) -> Result<(), Refusal> {
-        let is_extended =
-            self.get(&extension()).is_some() || update.entries.contains_key(&extension());
-        let (stored_max, logged_max) = if is_extended {
+        let (stored_max, logged_max) = if self.is_extended_after(update) {
             (EXTENDED_BYTES_MAX, EXTENDED_UPDATE_BYTES_MAX)
         } else {
             (BYTES_MAX, BYTES_MAX)

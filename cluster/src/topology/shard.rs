@@ -32,11 +32,10 @@ pub struct Shard {
     /// the shard gets a slot.
     #[serde(default)]
     pub holds_copy: bool,
-    /// The external server that the shard replicates from; its primary then accepts no writes. Omitted if
-    /// `None`, for compatibility with earlier releases.
+    /// The external server that the shard replicates from; its primary then accepts no writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external_primary: Option<ExternalPrimary>,
-    /// Stored in an annex of the snapshot, which lets earlier releases read the rest.
+    /// Only Raft snapshots store it, by way of `encode_snapshot`.
     #[serde(skip)]
     pub copies: Copies,
 }

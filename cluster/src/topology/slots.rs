@@ -1,7 +1,5 @@
 //! Slot ownership changes: CLUSTER ADDSLOTS, DELSLOTS, SETSLOT and related commands.
 
-use serde::{Deserialize, Serialize};
-
 use super::epoch::EPOCH_MAX;
 use super::{Role, Topology};
 use crate::id::{NodeId, ShardId};
@@ -10,13 +8,11 @@ use crate::slot::{Slot, SlotSet};
 
 /// The policy for a shard that loses its last slot to another (`cluster-allow-replica-migration` on the node that ran
 /// the command).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EmptyShardPolicy {
     /// Keep the shard, without slots.
-    #[serde(rename = "Stays")]
     Keep,
     /// Make its members replicas of the new owner.
-    #[serde(rename = "Follows")]
     Replicate,
 }
 

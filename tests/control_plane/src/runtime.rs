@@ -11,7 +11,6 @@ use almandine_cluster::failover::{
 use almandine_cluster::id::{NodeId, ShardId};
 use almandine_cluster::replication_ids::Id;
 use almandine_cluster::topology::{AckMode, Attempt, Role, Shard, Topology};
-use almandine_cluster::version::Feature;
 
 use super::data::Data;
 use super::transfer::{Export, Import};
@@ -201,9 +200,8 @@ impl NodeRuntime {
             && !must_not_serve;
         let primary_shard = self.primary_shard().filter(|_| is_authorized)?;
         let has_slots = !self.shard(primary_shard)?.slots.is_empty();
-        // This cluster version adds atomic slot migration, in which a shard without slots can be the target.
-        (has_slots || self.topology()?.version().supports(Feature::Managed))
-            .then_some(primary_shard)
+        // A shard without slots can be the target of an atomic slot migration.
+        (has_slots || self.topology()?.is_managed()).then_some(primary_shard)
     }
 
     /// Returns whether the node has a complete copy of its shard's dataset.

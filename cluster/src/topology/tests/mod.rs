@@ -1,8 +1,8 @@
 mod invariants;
 mod layouts;
 mod members;
-mod migrations;
 pub(crate) mod random;
+mod slot_migrations;
 mod slots;
 
 use std::net::{IpAddr, Ipv4Addr};

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use almandine_catalog::params::Params;
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::topology::{Settings, SettingsUpdate};
-use almandine_cluster::version::Feature;
 use almandine_resources::buffers::{Account, MemoryCharge};
 use almandine_resources::memory;
 use almandine_search::{Catalog, Chunks, Command, Error, Indexes, Source, Task};
@@ -82,7 +81,7 @@ pub(crate) fn query_memory(params: &Params) -> usize {
 }
 
 fn has_catalog(view: &ClusterView) -> bool {
-    view.topology.version().supports(Feature::Search)
+    view.topology.defines_search_indexes()
 }
 
 fn slots(view: &ClusterView) -> Option<&SlotSet> {

@@ -12,7 +12,6 @@ use almandine_cluster::frame::{Body, Hello};
 use almandine_cluster::id::{ClusterId, NodeId};
 use almandine_cluster::machine::Event;
 use almandine_cluster::topology::{Address, ClientAddress};
-use almandine_cluster::version::ClusterVersion;
 use almandine_cluster::view::Direction;
 use almandine_engine::cluster::announced;
 
@@ -112,7 +111,7 @@ impl ClusterDriver {
             && !self.node.params().cluster_seeds.is_empty()
             && topology.members().len() > 1
             && topology.current_epoch > 0
-            && topology.version() == ClusterVersion::BASE
+            && !topology.is_managed()
             && self.machine.is_current()
             && topology
                 .shards()

@@ -177,8 +177,8 @@ fn encoding_is_that_of_version_one_until_a_feature_is_used() {
     let released = rmp_serde::to_vec(&fields).unwrap();
     topology.suspend_resharding();
     assert_eq!(rmp_serde::to_vec(&topology).unwrap(), released);
-    // `Feature::Managed` is version 2 of the format, which adds atomic slot migrations.
-    topology.raise_version(crate::version::Feature::Managed.version());
+    // Version 2 adds atomic slot migrations.
+    topology.raise_version(crate::version::ClusterVersion(2));
     let bytes = rmp_serde::to_vec(&topology).unwrap();
     assert_eq!(rmp_serde::from_slice::<Topology>(&bytes).unwrap(), topology);
 }

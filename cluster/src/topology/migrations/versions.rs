@@ -1,0 +1,93 @@
+//! The cluster version of each log entry. Applying an entry stores its version in the topology, and all releases must
+//! store the same one, so a number never changes.
+
+use crate::topology::{
+    Change, DatabaseChange, SettingKey, SettingKind, SettingValue, Settings, SettingsUpdate,
+    Topology,
+};
+use crate::version::{ClusterVersion, Feature};
+
+const MANAGED: ClusterVersion = ClusterVersion(2);
+const SEARCH: ClusterVersion = ClusterVersion(7);
+
+/// The names of the settings of [`SettingKind::Extension`]. They kept out the releases that would have refused an update
+/// for its size, or could not have loaded its search indexes.
+const SEARCH_MARK: &[u8] = b"search";
+const LANGUAGES_MARK: &[u8] = b"languages";
+
+impl Change {
+    /// Returns the version that every member must support before the log may contain this change.
+    pub fn version(&self) -> ClusterVersion {
+        match self {
+            Change::Settings(update) => {
+                let versions = update.entries.keys().map(setting_version);
+                versions.fold(MANAGED, Ord::max)
+            }
+            Change::Migration { .. } | Change::Goal { .. } => MANAGED,
+            Change::SetClientAddress { .. } => ClusterVersion(6),
+            Change::Site { .. } => ClusterVersion(13),
+            Change::Database(DatabaseChange::Restore(_)) => ClusterVersion(18),
+            Change::Database(_) => ClusterVersion(15),
+            Change::RaiseLeaseLimit { .. } => ClusterVersion(18),
+            Change::SetMemberKey { .. } => Feature::MemberKeys.version(),
+            _ => ClusterVersion::BASE,
+        }
+    }
+}
+
+fn setting_version(key: &SettingKey) -> ClusterVersion {
+    match key.kind {
+        SettingKind::Index | SettingKind::Alias => SEARCH,
+        SettingKind::Extension if key.name == LANGUAGES_MARK => ClusterVersion(16),
+        SettingKind::Dictionary | SettingKind::Extension => ClusterVersion(9),
+        _ => MANAGED,
+    }
+}
+
+impl ClusterVersion {
+    /// Whether a log entry can have this version.
+    pub(crate) fn has_log_entries(self) -> bool {
+        matches!(self.0, 1 | 2 | 6 | 7 | 9 | 13 | 15 | 16 | 18 | 19)
+    }
+}
+
+impl Topology {
+    /// Whether the log has had an entry for more than members, roles and slot owners, such as a setting or an atomic
+    /// slot migration.
+    pub fn is_managed(&self) -> bool {
+        self.version() >= MANAGED
+    }
+
+    /// Whether the settings define the search indexes, rather than the files of each node. They do from the first index
+    /// on, at the latest.
+    pub fn defines_search_indexes(&self) -> bool {
+        self.version() >= SEARCH
+    }
+}
+
+impl SettingsUpdate {
+    /// Marks an update that has an index in a language of cluster version 16, or with SVS-VAMANA.
+    pub fn require_search_languages(&mut self) {
+        self.add_mark(LANGUAGES_MARK);
+    }
+
+    /// Raises the limits on the size of the settings, for this update and all later ones.
+    pub fn extend_settings(&mut self) {
+        self.add_mark(SEARCH_MARK);
+    }
+
+    fn add_mark(&mut self, name: &[u8]) {
+        let value = SettingValue::Defined(Vec::new());
+        self.entries
+            .insert(SettingKind::Extension.key(name), Some(value));
+    }
+}
+
+impl Settings {
+    /// Whether the higher limits apply to `update`. Without the mark, an update that was refused for its size when it was
+    /// logged must be refused again when the log is replayed.
+    pub(in crate::topology) fn is_extended_after(&self, update: &SettingsUpdate) -> bool {
+        let mark = SettingKind::Extension.key(SEARCH_MARK);
+        self.get(&mark).is_some() || update.entries.contains_key(&mark)
+    }
+}

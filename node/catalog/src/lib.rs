@@ -9,7 +9,8 @@
 //!   error.rs     error replies                    events.rs      keyspace event classes
 //!   module.rs    built-in equivalents of Redis modules
 //!   stream.rs    the requests and the markers of a replication stream
-//!   conflict.rs  errors that stored data causes   value_use.rs   what a command needs from the tier
+//!   value_use.rs what a command needs from the tier
+//!   migrations.rs the errors that the replay of an old AOF or recording may skip
 //!   conversion.rs table entries without their handler types
 //!   params/      parameters: types, config files, precedence
 //! ```
@@ -20,7 +21,6 @@ mod args;
 pub mod channels;
 mod command;
 pub mod conditions;
-pub mod conflict;
 mod conversion;
 pub mod databases;
 pub mod docs;
@@ -28,6 +28,7 @@ mod error;
 pub mod events;
 pub mod index;
 pub mod keys;
+pub mod migrations;
 mod module;
 pub mod params;
 mod renames;

@@ -1,7 +1,7 @@
 //! The replication stream: the markers that Almandine adds to it, and a splitter for a stream that arrives in chunks.
 //!
-//! Redis, Valkey and earlier releases must be able to apply the stream. A marker is therefore the argument of a PING,
-//! which they ignore, or a spelling that makes no difference to them.
+//! Redis and Valkey must be able to apply the stream. A marker is therefore the argument of a PING, which they ignore,
+//! or a spelling that makes no difference to them.
 //!
 //! | marker | meaning | read by | defined by |
 //! |---|---|---|---|

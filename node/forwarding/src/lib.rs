@@ -4,12 +4,13 @@
 //! ```text
 //!   wire.rs      the messages between the two        state.rs    a session, as it moves to another owner
 //!   policy.rs    how each command is treated         recent.rs   messages that a subscriber may have missed
-//!   script.rs    the digests of scripts
+//!   script.rs    the digests of scripts              migrations.rs  the form in which a token travels
 //!   receipts.rs  the replies to writes, which travel with them in the journal
 //! ```
 //!
 //! Architecture invariant: this crate has no socket, thread or clock, and sees commands only through a `CommandIndex`.
 
+mod migrations;
 pub mod policy;
 pub mod receipts;
 pub mod recent;

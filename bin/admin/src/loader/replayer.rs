@@ -4,7 +4,7 @@
 
 use std::mem;
 
-use almandine_catalog::conflict::is_data_error;
+use almandine_catalog::migrations::is_data_error;
 use almandine_cluster::topology::Homes;
 use anyhow::{Context, Result, bail, ensure};
 

@@ -1,7 +1,7 @@
 //! Changes documents, and chooses how the changes are journalled.
 //!
-//! A request is journalled as it came only if every release replays it with the same result. Otherwise its effects are
-//! journalled, with paths of names and indexes, which earlier releases and Redis also understand.
+//! A request is journalled as it came only if it is *portable*: any replica, including Redis, replays it with the same
+//! result. Otherwise its effects are journalled, with paths of names and indexes.
 
 use almandine_catalog::CommandError;
 use almandine_storage::Json;

@@ -3,6 +3,7 @@
 mod array;
 mod editor;
 mod entries;
+mod migrations;
 mod output;
 mod printer;
 mod read;

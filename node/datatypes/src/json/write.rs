@@ -11,15 +11,12 @@ use almandine_storage::types::json::{
 use almandine_storage::{Json, Value};
 
 use super::editor::{Editor, journal_document};
+use super::migrations::{VERBATIM_MSET_STEPS, ignores_surplus_arguments};
 use super::{Call, CommandResult, NO_KEY, Plan, dialect, document_mut, evaluator, modified, path};
 
 const NOT_AT_ROOT: CommandError = CommandError::new("ERR new objects must be created at the root");
 const NOT_STATIC: CommandError = CommandError::new("Err wrong static path");
 const NO_ELEMENT: CommandError = CommandError::new("ERR array index out of range");
-
-/// Earlier releases journalled a JSON.MSET even if they had skipped a triple for its cost, so its replay needs a limit
-/// too. This one is above all that they accepted.
-const VERBATIM_MSET_STEPS: usize = 1 << 33;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
@@ -231,8 +228,7 @@ pub(super) fn del(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn clear(call: &mut Call<'_>) -> CommandResult {
-    // Earlier releases ignored further arguments, and journalled them.
-    if call.args.len() > 3 && !call.origin.is_replay() {
+    if call.args.len() > 3 && !ignores_surplus_arguments(call) {
         return Err(call.command.wrong_arity());
     }
     let (key, path) = (call.args.at(1), path(call, 2)?);

@@ -122,7 +122,7 @@ fn producers<'a>(call: &'a mut Call<'_>) -> Result<&'a mut Producers, CommandErr
             max_size,
             ..
         } = *stream.producers_mut();
-        // Redis and releases up to 0.4.0 accept a higher limit only in a payload.
+        // Redis accepts a higher limit only in a payload.
         let fits_command = max_size <= IDMP_SIZE_MAX;
         if expire_at.is_none() || !fits_command {
             call.changes.journal_value(key, ValueRef::Stream(stream));

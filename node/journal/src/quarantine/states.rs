@@ -146,7 +146,7 @@ impl Quarantine {
         sizes.into_iter().flatten().map(|it| it.len()).sum()
     }
 
-    /// Removes the states of the files that are gone, including those that an earlier release has removed.
+    /// Removes the states of the files that are gone, however they were removed.
     pub(super) fn remove_orphaned_states(&self) -> io::Result<()> {
         for entry in fs::read_dir(self.states_dir()).into_iter().flatten() {
             let path = entry?.path();

@@ -26,7 +26,7 @@ use almandine_cluster::topology::{Claim, MirrorState, PeerKind, Site, SiteChange
 
 pub use self::situation::Situation;
 use self::stage::{RELEASE, Stage};
-use crate::migrations::{Moves, is_deletion};
+use crate::slot_migrations::{Moves, is_deletion};
 
 /// The most bytes that are received while the stream is held.
 pub const AHEAD_MAX: usize = 64 << 20;

@@ -2,7 +2,7 @@
 
 use almandine_cluster::topology::Claim;
 
-use crate::migrations::Moves;
+use crate::slot_migrations::Moves;
 
 /// One part of a hold. Most concern the mirror's `subject`.
 pub(super) enum Stage {

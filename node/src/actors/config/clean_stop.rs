@@ -1,8 +1,8 @@
 //! The record that a member has stopped cleanly, with all of its data in its files.
 //!
 //! The file `CLUSTER-CONFIG-FILE.stopped` holds one line: the node ID, the number of the start that may rely on the
-//! record, the fingerprint of the final snapshot or the word `aof`, `maxmemory`, and the inherited limit. A release that
-//! does not know the file counts its starts too, so the record expires if one has run in between.
+//! record, the fingerprint of the final snapshot or the word `aof`, `maxmemory`, and the inherited limit. Every start is
+//! counted, so the record expires even if a run in between has left the file alone.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};

@@ -65,8 +65,8 @@ fn read(path: &Path) -> Result<Option<(NodesConf, String)>, String> {
 /// Moves the file at `path` aside unless it has Almandine's marker. `epoch` is the highest epoch in the node's own Raft
 /// log.
 ///
-/// The marker identifies a file that Almandine exported. Almandine's first release wrote none, so its file looks like
-/// that of Redis 7.0, and only a higher epoch shows that Redis has run in this directory since.
+/// The marker identifies a file that Almandine exported. A file without it may still be Almandine's
+/// own, so only a higher epoch shows that Redis has run in this directory since.
 ///
 /// # Errors
 /// Fails if another server has run in this directory and recorded a later epoch.
@@ -97,7 +97,7 @@ pub(super) fn set_aside(path: &Path, stamp: &str) -> Result<(), String> {
     }
     let aside = with_suffix(path, &format!("old-{stamp}"));
     fs::rename(path, &aside).map_err(|error| format!("{}: {error}", path.display()))?;
-    info!(moved = %aside.display(), "nodes.conf was written by another server or an earlier release; moved it aside");
+    info!(moved = %aside.display(), "nodes.conf lacks Almandine's marker; moved it aside");
     Ok(())
 }
 

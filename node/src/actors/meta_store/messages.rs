@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use actix::Message;
 use almandine_storage::formats::meta_store::Change;
 
-/// The key under which [`Export::stamp`] is stored. Earlier releases ignore it.
+/// The key under which [`Export::stamp`] is stored.
 pub const EXPORT_STAMP_KEY: &[u8] = b"x";
 
 /// Persists changes atomically. Sent by `ConfigActor`, which receives [`Persisted`]. If it fails, the process exits.

@@ -1,6 +1,5 @@
 //! Keeps a member's known mismatch in a file, so that a restart does not make it promotable or let a full resync discard
-//! its data. A second file keeps the alert once it has healed; earlier releases would read any text in the first as a
-//! mismatch.
+//! its data. A second file keeps the alert once it has healed, because any text in the first counts as a mismatch.
 
 use std::fmt::Display;
 use std::fs::File;

@@ -7,7 +7,7 @@
 //! at startup and whenever the log grows long.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -21,6 +21,7 @@ use almandine_platform::fs::{
 use super::chunks::{self, Chunk};
 use super::error::MetaStoreError;
 use super::frame::frame;
+use super::migrations::is_ballast_outdated;
 use super::{FORMAT, FORMAT_KEY, SledStore};
 use crate::formats::disk::spare::{self, is_out_of_files};
 use crate::formats::disk::{sync_parent, write_incompressible};
@@ -313,7 +314,7 @@ fn remove_partial_snapshots(dir: &Path) -> io::Result<()> {
 }
 
 /// Reserves disk space in a `.ballast` file, to be freed when the disk fills up. Creates the file if it is missing, and
-/// replaces one of zeros, unless the disk is full.
+/// replaces an outdated one, unless the disk is full.
 pub(super) fn ensure_reserved_space(dir: &Path, bytes: u64) -> Result<(), MetaStoreError> {
     if bytes == 0 {
         return Ok(());
@@ -323,11 +324,10 @@ pub(super) fn ensure_reserved_space(dir: &Path, bytes: u64) -> Result<(), MetaSt
     if !has_reserved_space(dir, bytes) {
         return fill(&path, bytes).map(drop).map_err(to_error);
     }
-    if !starts_with_zeros(&path).map_err(to_error)? {
+    if !is_ballast_outdated(&path).map_err(to_error)? {
         return Ok(());
     }
-    // Releases up to 0.9 wrote zeros. They do reserve space on a file system without compression, so the file stays
-    // until its replacement is complete.
+    // The file may still reserve some space, so it stays until its replacement is complete.
     let replacement = with_suffix(dir, NEW_BALLAST);
     let is_complete = fill(&replacement, bytes).map_err(to_error)?;
     if is_complete {
@@ -351,12 +351,6 @@ pub(super) fn free_reserved_space(dir: &Path) -> Result<bool, MetaStoreError> {
         }
     }
     Ok(has_freed)
-}
-
-fn starts_with_zeros(path: &Path) -> io::Result<bool> {
-    let mut start = Vec::new();
-    File::open(path)?.take(64).read_to_end(&mut start)?;
-    Ok(start.iter().all(|byte| *byte == 0))
 }
 
 /// Writes a file that takes `bytes` of disk space. Returns `false`, and leaves no file, if the disk is full.

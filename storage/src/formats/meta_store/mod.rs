@@ -24,6 +24,7 @@ mod chunks;
 mod error;
 mod files;
 mod frame;
+mod migrations;
 #[cfg(test)]
 mod tests;
 

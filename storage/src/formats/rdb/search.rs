@@ -185,7 +185,7 @@ impl<'a, I: Input> SearchReader<'a, I> {
         let is_json = key_type == b"JSON";
         let mut create = vec!["FT._CREATEIFNX".into(), name.clone(), "ON".into(), key_type];
         create.extend(counted("PREFIX", self.repeated(Self::c_string)?));
-        // Indexes from older releases of Redis name these hash fields by default, even on JSON.
+        // Indexes from older versions of Redis name these hash fields by default, even on JSON.
         for (option, ignored) in [
             ("FILTER", ""),
             ("LANGUAGE_FIELD", if is_json { "__language" } else { "" }),

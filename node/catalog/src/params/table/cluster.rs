@@ -135,7 +135,6 @@ topic! {
         }
 
         /// Number of databases in cluster mode. The highest value that a primary has had applies to the whole cluster.
-        /// Above 1, it rules out a rollback to a release before 0.8.9.
         cluster_databases: usize {
             default: "1",
             kind: Int::new(1, I32).clamped(1, 4096),
@@ -306,8 +305,7 @@ topic! {
         }
 
         /// Region of this node. Raft voters and the copies of each shard are distributed across regions first, and
-        /// timeouts follow the round trips between them. Empty means unspecified. It rules out a rollback to a release
-        /// without regions.
+        /// timeouts follow the round trips between them. Empty means unspecified.
         region: String {
             default: "",
             kind: Text::REGION,

@@ -9,6 +9,7 @@ use tracing::error;
 
 use super::LoadError;
 use super::files::Segment;
+use super::migrations::tolerates_gap;
 use crate::node::alarm::Alarm;
 
 /// A range of the replication stream that no file holds.
@@ -83,10 +84,8 @@ impl Continuity {
     }
 
     fn accept_gap(&mut self, file: &Segment, gap: Gap) -> Result<(), LoadError> {
-        // Earlier releases could lose the base and then keep serving from the increments alone. Those still open.
-        let lacks_base = self.starts.is_empty();
         if !self.has_gap {
-            if !self.can_resync && !lacks_base {
+            if !self.can_resync && !tolerates_gap(self.starts.len()) {
                 return Err(LoadError::Gap(file.path.clone(), gap));
             }
             error!(

@@ -1,14 +1,14 @@
 //! Chooses the files that hold the dataset: the AOF if it is enabled and usable, and otherwise the snapshot.
 
 use std::collections::VecDeque;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use almandine_catalog::params::Params;
-use almandine_storage::formats::aof::{self, Coverage, FileKind, Log, Manifest, is_temporary_base};
+use almandine_storage::formats::aof::{self, Coverage, Log, Manifest};
 use almandine_storage::formats::disk::{Disk, RealDisk};
-use tracing::{info, warn};
+use tracing::info;
 
+use super::migrations::without_unfinished_aof;
 use super::{Access, LoadError};
 
 /// The files to load.
@@ -120,74 +120,4 @@ pub fn has_files(params: &Params) -> bool {
 
 fn has_snapshot(params: &Params) -> bool {
     !params.dbfilename.is_empty() && RealDisk.exists(Path::new(&params.dbfilename))
-}
-
-/// Releases up to `f4e7d92f` listed the first increment of an AOF that was turned on at run time before its base
-/// existed. If `manifest` is what a crash during that rewrite left, returns the previous AOF's manifest, if any.
-fn without_unfinished_aof(manifest: Manifest, params: &Params) -> Option<Manifest> {
-    let (None, [increment], false) = (
-        &manifest.base,
-        manifest.increments.as_slice(),
-        manifest.starts_empty,
-    ) else {
-        return Some(manifest);
-    };
-    let dir = Path::new(&params.appenddirname);
-    let modified = |path: &Path| fs::metadata(path).and_then(|it| it.modified()).ok();
-    let is_saved_before = |file: &str| {
-        let saved = modified(Path::new(&params.dbfilename));
-        saved.is_some() && saved <= modified(&dir.join(file))
-    };
-    let mut previous = previous_aof(&manifest, increment.seq, dir);
-    let start = increment.start_offset.unwrap_or(0);
-    // A node that has restarted on the increment and served from it has a later replication ID or a later snapshot.
-    let was_served = manifest.id_spans.iter().any(|it| it.end > Some(start));
-    let had_keys = !manifest.id_spans.is_empty()
-        && is_saved_before(&format!("{}.manifest", params.appendfilename))
-        && (start > 0
-            || (manifest.id_spans.len() == 1 && has_unfinished_base(dir, &params.appendfilename)));
-    if previous.is_none() && (was_served || !had_keys) {
-        return Some(manifest);
-    }
-    warn!(
-        file = increment.file,
-        "The AOF was turned on but never got its base; loading the earlier files and leaving this one unused"
-    );
-    if let Some(previous) = &mut previous
-        && previous
-            .files()
-            .last()
-            .is_some_and(|last| !is_saved_before(&last.file))
-    {
-        previous.coverage = Coverage::SupersededBy(params.dbfilename.clone());
-    }
-    previous
-}
-
-/// Returns the AOF that the history of `manifest` lists before the increment `next_seq`, if all of its files exist.
-fn previous_aof(manifest: &Manifest, next_seq: u64, dir: &Path) -> Option<Manifest> {
-    let mut previous = Manifest {
-        coverage: Coverage::Behind,
-        ..Manifest::default()
-    };
-    for mut segment in manifest.history.iter().cloned() {
-        let last_seq = previous.increments.last().map_or(0, |it| it.seq);
-        if !segment.file.contains(".incr.") && previous.files().next().is_none() {
-            segment.kind = FileKind::Base;
-            previous.base = Some(segment);
-        } else if segment.file.contains(".incr.") && (last_seq + 1..next_seq).contains(&segment.seq)
-        {
-            segment.kind = FileKind::Increment;
-            previous.increments.push(segment);
-        }
-    }
-    let is_whole = previous
-        .files()
-        .all(|it| RealDisk.exists(&dir.join(&it.file)));
-    (is_whole && previous.files().next().is_some()).then_some(previous)
-}
-
-fn has_unfinished_base(dir: &Path, name: &str) -> bool {
-    let mut entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    entries.any(|entry| is_temporary_base(&entry.file_name().to_string_lossy(), name))
 }

@@ -4,11 +4,11 @@
 //! RDB file are skipped.
 
 mod check;
-mod conflicts;
 mod continuity;
 mod corrupt_tail;
 mod files;
 mod fingerprint;
+mod migrations;
 mod replay;
 mod restored;
 mod snapshot;
@@ -39,11 +39,11 @@ use almandine_storage::{Rng, Thresholds};
 use tracing::{error, info, warn};
 
 pub use self::check::{Checked, check};
-use self::conflicts::Conflicts;
 use self::continuity::{Continuity, Gap};
 use self::corrupt_tail::CorruptTail;
 pub use self::files::has_files;
 use self::files::{Files, Segment};
+use self::migrations::Conflicts;
 use self::snapshot::SnapshotFile;
 use super::Engine;
 use crate::clients::session::Session;

@@ -8,7 +8,7 @@ use almandine_protocol::Span;
 use almandine_storage::formats::aof::{CommandOrTransaction, ReadError, RequestReader};
 use almandine_storage::keyspace::tier::Reads;
 
-use super::conflicts::Failure;
+use super::migrations::Failure;
 use super::{Access, Contents, LoadError, Loader, Remainder, check};
 use crate::execution::Engine;
 

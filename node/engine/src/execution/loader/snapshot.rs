@@ -8,7 +8,7 @@ use almandine_journal::journal::import::RdbImport;
 use almandine_storage::formats::aof::{ReadError, RequestReader};
 use almandine_storage::formats::rdb::{Decoded, Reader};
 
-use super::{Contents, LoadError, Loader, Source};
+use super::{Contents, LoadError, Loader, Source, migrations};
 use crate::execution::Engine;
 use crate::scripting::functions::RestorePolicy;
 
@@ -86,10 +86,8 @@ impl Loader {
             self.continuity.record_base(history.id(), *offset);
             engine.core.forwarding.receipts.restart(Some(*offset));
         }
-        if let Some(backup) = self.restored.as_mut().filter(|it| it.homes.is_none()) {
-            // The manifest is from an earlier release, which has recorded the kinds only at BACKUP START.
-            backup.homes.clone_from(&import.homes);
-            engine.core.assume_kinds(backup);
+        if let Some(backup) = &mut self.restored {
+            migrations::complete_backup(backup, import.homes.as_ref(), &mut engine.core);
         }
         self.keys.0 += import.keys.0;
         self.keys.1 += import.keys.1;

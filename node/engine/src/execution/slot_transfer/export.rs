@@ -113,7 +113,7 @@ impl Export {
     fn write_code(&mut self, scripting: &Scripting, out: &mut Vec<u8>) {
         let version = scripting.functions.version();
         if self.sent_libraries.replace(version) != Some(version) {
-            // A target that owns slots ignores the flush, as do earlier releases.
+            // A target that owns slots ignores the flush.
             write_request([b"FUNCTION".as_slice(), b"FLUSH"].into_iter(), out);
             for code in scripting.functions.codes() {
                 write_request([b"FUNCTION".as_slice(), b"LOAD", code].into_iter(), out);

@@ -130,7 +130,7 @@ impl Catalog {
             "FT._DROPINDEXIFX" | "FT._DROPIFX" if index.is_none() => Ok(()),
             "FT.DROPINDEX" | "FT._DROPINDEXIFX" | "FT._DROPIFX" => {
                 let index = index.ok_or_else(|| error!("Unknown Index name"))?;
-                // Older releases of redis-py send an empty option.
+                // Older versions of redis-py send an empty option.
                 let _ = ["DD", "KEEPDOCS", "_FORCEKEEPDOCS", ""]
                     .iter()
                     .any(|it| words.take(it));

@@ -46,7 +46,7 @@ impl<D: Disk> Log<D> {
             return Ok(());
         }
         let handle = aof_dir.open_dir()?;
-        // An earlier release, which ignores this file, may have started an AOF since.
+        // A server that ignores this file, such as Redis, may have started an AOF since.
         if !disk.exists(&aof_dir.manifest_path()) {
             for segment in aof_dir.read_manifest_at(path.clone())?.retired() {
                 aof_dir.remove(&segment)?;

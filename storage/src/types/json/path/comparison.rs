@@ -173,7 +173,7 @@ fn are_equal(
             <= STRETCH_MAX * shorter
             && normal_form(query, left)? == normal_form(query, right)?),
         Type::String => {
-            // No less than earlier releases charge, or a portable write could exceed their limit.
+            // No less than any replica charges, or a portable write could exceed its limit.
             query.spend(longer / 8)?;
             query.are_equal(left, right)
         }

@@ -14,7 +14,7 @@ pub(super) const VISIT_STEPS: usize = 16;
 pub(super) const KEEP_STEPS: usize = 128;
 /// Patterns can come from the document, so their number is not bounded by the path.
 const REGEXES_MAX: usize = 1024;
-/// Every release accepts a command that takes this many steps, including [`LEVEL_STEPS`] per level of each match.
+/// Any replica accepts a command that takes this many steps, including [`LEVEL_STEPS`] per level of each match.
 const PORTABLE_STEPS: usize = 1 << 26;
 const LEVEL_STEPS: usize = 16;
 
@@ -116,7 +116,7 @@ impl Evaluator {
         self.allowance.budget.spent()
     }
 
-    /// Whether every release would have accepted the paths so far, and selected the same values.
+    /// Whether every replica would have accepted the paths so far, and selected the same values.
     pub fn is_portable(&self) -> bool {
         self.has_portable_paths
             && self.spent().saturating_add(LEVEL_STEPS * self.levels) <= PORTABLE_STEPS

@@ -29,7 +29,7 @@ pub struct Path {
     is_legacy: bool,
     /// Decides how operands are compared.
     dialect: Dialect,
-    /// Whether every release reads the text as meaning the same.
+    /// Whether every replica reads the text as meaning the same.
     is_portable: bool,
 }
 

@@ -89,7 +89,7 @@ impl Parser<'_> {
             _ => false,
         };
         if is_constant {
-            // Earlier releases evaluate it for each value, and may refuse that.
+            // A replay may evaluate it for each value, and refuse that for its cost.
             self.note(Novelty::Meaning);
             Expression::Constant(expression.into())
         } else {
@@ -118,7 +118,7 @@ impl Parser<'_> {
             left,
             self.operand_of(operator == Operator::Matches, Self::sum)?,
         ];
-        // Releases differ in their limits for regular expressions, and in how they compare two containers.
+        // Replicas may differ in their limits for regular expressions, and in how they compare two containers.
         if operator == Operator::Matches
             || !sides.iter().any(|it| matches!(it, Expression::Literal(_)))
         {

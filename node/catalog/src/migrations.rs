@@ -1,7 +1,8 @@
 //! Recognises the errors that a valid command can get from the stored data.
 //!
 //! A release up to 0.4.0 could journal a write whose replay has another result, so that a later command finds a key
-//! missing, or with another type. Its AOFs and recordings must still be usable.
+//! missing, or with another type. Its AOFs and recordings must still be usable, so the engine's loader
+//! and that of the tools skip such a command.
 
 /// Parts of those errors, in lowercase.
 const DATA_ERRORS: &[&str] = &[

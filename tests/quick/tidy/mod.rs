@@ -4,6 +4,7 @@
 mod dependencies;
 mod file_maps;
 mod folders;
+mod releases;
 mod words;
 
 use std::collections::BTreeSet;

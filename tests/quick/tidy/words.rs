@@ -40,7 +40,7 @@ const EXEMPT: &[&str] = &[
 ];
 
 /// Splits prose, `snake_case` and `CamelCase` into lowercase words, each with a space on both sides.
-fn words(line: &str) -> String {
+pub(super) fn words(line: &str) -> String {
     let mut words = String::from(" ");
     let mut previous = ' ';
     for letter in line.chars().chain([' ']) {

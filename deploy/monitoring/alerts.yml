@@ -196,15 +196,8 @@ groups:
           summary: "The command thread of {{ $labels.instance }} does not respond."
           description: Look for a slow command, a script or a stalled disk.
           runbook: docs/guides/runbooks/requests-are-slow.md
-      # The second half is for releases before 0.10, which lack the metric.
       - alert: AlmandineMemoryNearLimit
-        expr: |
-          almandine_memory_short == 1
-            or (redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9
-              and on (job, instance) redis_instance_info{maxmemory_policy="noeviction"}
-              and on (job, instance) almandine_build_info
-              unless on (job, instance) almandine_tier_exhausted == 0
-              unless on (job, instance) almandine_memory_short)
+        expr: almandine_memory_short == 1
         for: 5m
         labels: { severity: warning }
         annotations:

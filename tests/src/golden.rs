@@ -26,7 +26,7 @@
 //!   migration-4.hex               the migration messages, one per line
 //!   *.msgpack, endpoint-11        the messages, records and log entries that a version has added
 //!   endpoint-revision-2           the endpoint's messages that 0.8.5 has added
-//!   capabilities-0.8.5.msgpack    the reply to a rehearsal
+//!   capabilities.msgpack          the reply to a rehearsal
 //!   search-16, console-17         a log entry of search, and a node's report
 //!   backup-1, backup-2, backup-3  backups of two shards; the last has one database
 //!   recording-1                   a recording with a failover

@@ -21,7 +21,7 @@ logs.";
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct Options {
     /// Scenario to run
-    #[arg(long, alias = "story", default_value = "all")]
+    #[arg(long, default_value = "all")]
     scenario: Selection,
     /// Instead of the scenarios, check that plain clients of the endpoint notice no failover
     #[arg(long = "endpoint", conflicts_with_all = ["scenario", "has_witness"])]

@@ -111,11 +111,6 @@ impl DefectKind {
         }
     }
 
-    pub fn from_name(name: &str) -> DefectKind {
-        let found = DefectKind::KNOWN.into_iter().find(|it| it.name() == name);
-        found.unwrap_or(DefectKind::Unknown)
-    }
-
     pub fn remedy(self) -> &'static str {
         match self {
             DefectKind::Replication => {

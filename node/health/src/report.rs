@@ -22,7 +22,7 @@ pub struct NodeHealth {
     /// The epoch of its shard. Of two primaries, the one with the higher epoch stays.
     pub epoch: u64,
     pub vitals: Vitals,
-    /// `None` from an early release.
+    /// `None` if the node has not reported.
     pub failover: Option<FailoverSettings>,
     /// Whether it could take the place of its primary. `None` unless it is a replica that may be promoted.
     pub successor: Option<Fitness>,

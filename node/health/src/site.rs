@@ -70,11 +70,6 @@ impl SiteLink {
             SiteLink::Down => "down",
         }
     }
-
-    /// Returns `None` for a state of a later release.
-    pub fn from_name(name: &str) -> Option<SiteLink> {
-        SiteLink::ALL.into_iter().find(|it| it.name() == name)
-    }
 }
 
 /// A problem that is reported once for all nodes that have it.

@@ -55,7 +55,7 @@ pub struct Capabilities {
     /// For the other site: the node is not a primary with its shard's data, so its usage does not show what that needs.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_data: bool,
-    /// The node's Unix time. `None` from releases before 0.10.
+    /// The node's Unix time. `None` for a Redis or Valkey server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time_ms: Option<i64>,
     /// How far the node's clock was ahead of the receiver's when this report arrived.

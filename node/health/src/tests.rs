@@ -194,7 +194,7 @@ fn the_defaults_of_two_releases_match() {
 }
 
 #[test]
-fn the_capabilities_of_release_0_8_5_stay_readable() {
+fn capabilities_match_their_golden_file() {
     let expected = Capabilities {
         parameters: BTreeMap::from([(
             "timeout".to_owned(),
@@ -226,8 +226,10 @@ fn the_capabilities_of_release_0_8_5_stay_readable() {
         impairments: vec!["impairment".to_owned()],
         link_error: Some("error".to_owned()),
         rehearsal: 9,
+        time_ms: Some(11),
         ..node(10, 20, Some((30, 40)))
     };
-    let golden = include_bytes!("../../../tests/data/golden/capabilities-0.8.5.msgpack");
-    assert_eq!(Capabilities::decode(golden, 0), Some(expected));
+    let golden = include_bytes!("../../../tests/data/golden/capabilities.msgpack");
+    assert_eq!(expected.encode(), golden);
+    assert_eq!(Capabilities::decode(golden, 11), Some(expected));
 }

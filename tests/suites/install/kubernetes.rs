@@ -372,10 +372,6 @@ fn the_first_hook_checks_the_parameters_without_their_files() {
         !output.succeeded() && output.err.contains("allkeys-lru"),
         "{output:?}"
     );
-    let older = chart.render("image.tag=0.8.4-1,resources.limits.memory=1Gi");
-    assert!(older.named("Job", "almandine-check").is_none());
-    let set = older.one("StatefulSet").to_string();
-    assert!(set.contains("requests.memory"), "{set}");
 }
 
 #[test]

@@ -203,17 +203,39 @@ fn reports_a_replica_that_lacks_keys() {
 }
 
 #[test]
-fn says_what_it_assumes_if_the_report_and_config_get_are_denied() {
-    let group = start_group(3, &[]);
+fn the_health_is_unknown_to_a_user_that_may_not_read_the_reports() {
+    let group = start_group(2, &[]);
     let port = group.port(0);
-    let status = wait_for_status(port, |status| status["tolerance"]["nodes"] == 1);
-    assert_eq!(status["tolerance"]["assumes_defaults"], false);
-    for node in 0..3 {
-        group.call_ok(node, "ACL SETUSER default -config|get -health|report");
+    // The rule stays on this node, which is not the one that the tool is given.
+    group.call_ok(
+        1,
+        "CLUSTER SETTINGS LOCAL ACL SETUSER default -health|report",
+    );
+    let output = run(port, "status --json --wait 600");
+    assert_eq!(exit_code(&output), Some(3), "{output:?}");
+    assert!(output.out.contains("grant this user +health"), "{output:?}");
+    assert_refused(port, "failover --dry-run", "grant this user +health");
+}
+
+#[test]
+fn a_node_that_is_too_old_is_refused_with_the_upgrade_step() {
+    let group = start_group(1, &[]);
+    let node_with = |info: String| {
+        let reply = move |args: &[&str]| (args == ["INFO"]).then(|| Value::bulk(&info));
+        imitate(group.node(0), reply).port()
+    };
+    let old = node_with("almandine_version:0.9.1\r\nrole:master\r\n".to_owned());
+    let oldest = node_with("almandine_version:0.10.0\r\nrole:master\r\n".to_owned());
+    let replica_of_old = node_with(format!(
+        "almandine_version:0.10.0\r\nrole:slave\r\nmaster_host:127.0.0.1\r\nmaster_port:{old}\r\n"
+    ));
+    let refusal = format!(
+        ":{old} runs Almandine 0.9.1, and this tool needs 0.10.0 or later. Upgrade the nodes to 0.10.0 first"
+    );
+    for line in ["status", "verify", "failover --dry-run"] {
+        assert_refused(old, line, &refusal);
+        assert_refused(replica_of_old, line, &refusal);
     }
-    wait_for_status(port, |it| {
-        it["tolerance"]["nodes"] == 1 && it["tolerance"]["assumes_defaults"] == true
-    });
-    let text = run(port, "status").out;
-    assert!(text.contains("CONFIG GET is denied"), "{text}");
+    assert_eq!(exit_code(&run(old, "status")), Some(3));
+    assert!(run(oldest, "status").out.contains("0.10.0"));
 }

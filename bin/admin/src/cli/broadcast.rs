@@ -24,7 +24,7 @@ pub(super) fn run(
     let deployment = Deployment::survey(connector, &connector.seed)?;
     let mut nodes = deployment.nodes;
     // The primary of a standalone replica may be the source of a migration.
-    nodes.retain(|node| node.info.is_err() || node.get("almandine_version").is_some());
+    nodes.retain(|node| !node.is_foreign());
     nodes.retain(|node| !only_primaries || node.role == Role::Primary);
     ensure!(!nodes.is_empty(), "the deployment has no primary");
     let mut has_succeeded = true;

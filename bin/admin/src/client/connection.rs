@@ -291,7 +291,7 @@ impl Connection {
         let mut reserved = Connection::open(&self.transport, &self.address)
             .with_context(|| format!("cannot connect to {}", self.address))?;
         reserved.first_requests = None;
-        // Older releases and Redis lack the command, but may have a free slot by now.
+        // Redis lacks the command, but may have a free slot by now.
         if let Err(error) = reserved.call(&["CLIENT", "RESERVE"])
             && ErrorReply::of(&error).is_none_or(|reply| reply == REFUSAL)
         {

@@ -7,23 +7,14 @@ use almandine_health::NodeHealth;
 use almandine_protocol::Value;
 use anyhow::{Context, Result, ensure};
 
-use super::{Deployment, Mode, Node, Role, State, Vote, adapter, reports};
+use super::{Deployment, Mode, Node, Retry, Role, State, Vote, foreign, release, reports};
 use crate::client::{Address, Connection, Connector, ErrorReply, Fields, field, in_parallel};
 
 /// Bounds the threads and file descriptors of a survey.
 pub(super) const PARALLEL_MAX: usize = 128;
 /// Bounds the walk over standalone nodes, which can replicate in a cycle.
 const STANDALONE_MAX: usize = 128;
-const CONFIG_GET: &[&str] = &[
-    "CONFIG",
-    "GET",
-    "min-insync",
-    "min-replicas-to-write",
-    "cluster-replica-no-failover",
-    "cluster-primaries",
-    "cluster-replicas",
-    "save",
-];
+const CONFIG_GET: &[&str] = &["CONFIG", "GET", "min-replicas-to-write", "save"];
 
 impl Deployment {
     /// Reads the members from `seed`, and then INFO from each of them. Only `seed` has to be reachable.
@@ -38,6 +29,7 @@ impl Deployment {
             info.get("almandine_version").is_some(),
             "{seed} is not an Almandine node"
         );
+        release::check(seed, &info)?;
         ensure!(
             !is_endpoint(&mut connection, &info),
             "{seed} is an endpoint, which serves applications; give the data port of a node, such as port {} of the primary",
@@ -53,28 +45,30 @@ impl Deployment {
             (Mode::Group, group(&mut connection)?)
         } else {
             let nodes = standalone(connector, seed);
-            return Ok(Deployment::new(Mode::Standalone, nodes, None));
+            return Deployment::new(Mode::Standalone, nodes, None);
         };
         for chunk in nodes.chunks_mut(PARALLEL_MAX) {
             in_parallel(chunk, |node| query(connector, node, mode));
         }
         sort(&mut nodes);
-        Ok(Deployment::new(mode, nodes, layout))
+        Deployment::new(mode, nodes, layout)
     }
 
-    fn new(mode: Mode, nodes: Vec<Node>, layout: Option<Fields>) -> Deployment {
-        let mut deployment = Deployment {
+    fn new(mode: Mode, mut nodes: Vec<Node>, layout: Option<Fields>) -> Result<Deployment> {
+        for node in &mut nodes {
+            // The whole task fails. If the node only counted as unreachable, a recovery could continue without it.
+            if let Ok(info) = &node.info {
+                release::check(&node.address, info)?;
+            }
+            if node.is_foreign() {
+                node.health = foreign::report(node);
+            }
+        }
+        Ok(Deployment {
             mode,
             nodes,
             layout,
-        };
-        for at in 0..deployment.nodes.len() {
-            let node = &deployment.nodes[at];
-            if let (false, Ok(info)) = (node.has_report, &node.info) {
-                deployment.nodes[at].health = adapter::report(&deployment, node, info);
-            }
-        }
-        deployment
+        })
     }
 
     /// Like [`Deployment::discover`], but does not rely on a seed that may be cut off from the others.
@@ -94,9 +88,14 @@ impl Deployment {
     pub(crate) fn refresh(&self, connector: &Connector) -> Result<Deployment> {
         let mut seeds: Vec<&Node> = self.nodes.iter().collect();
         seeds.sort_by_key(|node| {
+            let lacks_quorum = match self.state(node) {
+                // The user of a backup need not have access to the reports.
+                State::Unknown => node.is_in_minority(),
+                state => state == State::NoQuorum,
+            };
             (
                 node.info.is_err(),
-                self.state(node) == State::NoQuorum,
+                lacks_quorum,
                 node.vote != Some(Vote::Leader),
             )
         });
@@ -108,7 +107,7 @@ impl Deployment {
     }
 }
 
-/// Accepts an error reply to a command that an ACL may deny, or that an older release lacks.
+/// Accepts an error reply to a command that an ACL may deny, or that the server may lack.
 pub(crate) fn optional<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if ErrorReply::of(&error).is_some() => Ok(None),
@@ -137,8 +136,12 @@ fn query(connector: &Connector, node: &mut Node, mode: Mode) {
                 .map(|files| files.len());
         }
         node.config = optional(connection.call(CONFIG_GET))?.map(Fields::from_pairs);
-        if let Some(health) = reports::read(&mut connection)? {
-            (node.health, node.has_report) = (health, true);
+        match reports::read(&mut connection) {
+            Ok(health) => node.health = health,
+            Err(error) => match ErrorReply::of(&error).filter(|it| !Retry::is_transient(it)) {
+                Some(refusal) => node.report_refusal = Some(refusal.to_owned()),
+                None => return Err(error),
+            },
         }
         Ok(info)
     };
@@ -159,7 +162,7 @@ pub(super) fn new_node(id: &str, address: Address, role: Role) -> Node {
         config: None,
         quarantined: None,
         health: NodeHealth::default(),
-        has_report: false,
+        report_refusal: None,
         refuses_rehearsal: false,
         info: Err("not contacted".to_owned()),
     }
@@ -170,12 +173,9 @@ fn members(connection: &mut Connection) -> Result<Vec<Node>> {
     let reply = connection.call(&["CLUSTER", "VOTERS"])?;
     let seed = connection.address();
     let leader = field(&reply, "leader").and_then(Value::text);
-    let lines = field(&reply, "members")
-        .cloned()
-        .and_then(Value::elements)
-        .with_context(|| {
-            format!("{seed} is too old to list its members; give the address of an upgraded node")
-        })?;
+    let unexpected = || format!("{seed} sent an unexpected reply to CLUSTER VOTERS");
+    let lines = field(&reply, "members").cloned().and_then(Value::elements);
+    let lines = lines.with_context(unexpected)?;
     let regions = field(&reply, "regions").cloned().and_then(Value::elements);
     let regions = Vec::from_iter(regions.iter().flatten().filter_map(Value::text));
     let region_of = |id: &str| {
@@ -209,7 +209,7 @@ fn members(connection: &mut Connection) -> Result<Vec<Node>> {
         .iter()
         .map(parse)
         .collect::<Option<_>>()
-        .with_context(|| format!("{seed} sent an unexpected reply to CLUSTER VOTERS"))
+        .with_context(unexpected)
 }
 
 fn group(connection: &mut Connection) -> Result<Vec<Node>> {

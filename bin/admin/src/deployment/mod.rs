@@ -1,10 +1,11 @@
 //! The nodes of a deployment and their state at one moment.
 
-mod adapter;
 mod databases;
 mod discovery;
+mod foreign;
 mod lookup;
 mod ownership;
+mod release;
 mod reports;
 mod retry;
 mod settings;
@@ -58,10 +59,10 @@ pub(crate) struct Node {
     pub(crate) config: Option<Fields>,
     /// The number of quarantine files, if the user may list them.
     pub(crate) quarantined: Option<usize>,
-    /// Empty if the node does not reply.
+    /// Empty if the node does not reply, or has refused HEALTH REPORT.
     pub(crate) health: NodeHealth,
-    /// Whether `health` is the node's own report, and not built from INFO.
-    pub(crate) has_report: bool,
+    /// The error reply to HEALTH REPORT; see [`Deployment::require_reports`].
+    report_refusal: Option<String>,
     /// Whether the user may not request a rehearsal, so that `health` has the results of the last regular one.
     pub(crate) refuses_rehearsal: bool,
 }
@@ -87,6 +88,11 @@ impl Node {
             .as_ref()
             .and_then(|it| it.name.as_deref());
         reported.or(self.announced_region.as_deref())
+    }
+
+    /// Whether INFO shows another server, such as Redis.
+    pub(crate) fn is_foreign(&self) -> bool {
+        self.info.is_ok() && self.get("almandine_version").is_none()
     }
 
     /// Returns an INFO field.

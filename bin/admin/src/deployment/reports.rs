@@ -5,17 +5,29 @@ use std::time::{Duration, Instant};
 
 use almandine_health::{Facts, NodeFacts, NodeHealth};
 use almandine_protocol::Value;
-use anyhow::{Result, ensure};
+use anyhow::{Error, Result, ensure};
 
 use super::discovery::PARALLEL_MAX;
-use super::{Deployment, Node, adapter, optional};
-use crate::client::{Connection, Connector, in_parallel};
+use super::{Deployment, Node, optional};
+use crate::client::{Connection, Connector, ErrorReply, in_parallel};
 
 /// A rehearsal whose checks all time out takes 9 s, and may have to wait for the previous one.
 const REHEARSAL_TIMEOUT: Duration = Duration::from_secs(20);
 const REHEARSAL_POLL: Duration = Duration::from_millis(50);
 
 impl Deployment {
+    /// Fails if a node has refused its report. A task that judges health must call this, because an empty report shows
+    /// no problem.
+    pub(crate) fn require_reports(&self) -> Result<()> {
+        for node in self.nodes.iter().filter(|it| !it.is_foreign()) {
+            if let Some(refusal) = &node.report_refusal {
+                let advice = format!("the health of {node} is unknown; grant this user +health");
+                return Err(Error::new(ErrorReply(refusal.clone())).context(advice));
+            }
+        }
+        Ok(())
+    }
+
     /// Makes every node rehearse now, and adds the defects that it finds. The last regular rehearsal may predate a change.
     pub(crate) fn rehearsed(mut self, connector: &Connector) -> Deployment {
         for chunk in self.nodes.chunks_mut(PARALLEL_MAX) {
@@ -61,11 +73,9 @@ impl Deployment {
     }
 }
 
-/// Returns `None` if the node's release has no report, or the user may not read it.
-pub(super) fn read(connection: &mut Connection) -> Result<Option<NodeHealth>> {
-    let reply = optional(connection.call(&["HEALTH", "REPORT"]))?;
-    let json = reply.as_ref().and_then(Value::bytes);
-    Ok(json.map(serde_json::from_slice).transpose()?)
+pub(super) fn read(connection: &mut Connection) -> Result<NodeHealth> {
+    let json = connection.text(&["HEALTH", "REPORT"])?;
+    Ok(serde_json::from_str(&json)?)
 }
 
 fn rehearse(connector: &Connector, node: &mut Node) -> Result<()> {
@@ -74,23 +84,19 @@ fn rehearse(connector: &Connector, node: &mut Node) -> Result<()> {
         node.refuses_rehearsal = true;
         return Ok(());
     };
-    let info = loop {
+    loop {
         let info = connection.fields(&["INFO", "health"])?;
         if info.number("rehearsals") >= Some(wanted.unsigned_abs()) {
-            break info;
+            break;
         }
         ensure!(
             began.elapsed() < REHEARSAL_TIMEOUT,
             "its rehearsal did not finish in time"
         );
         thread::sleep(REHEARSAL_POLL);
-    };
-    let report = match node.has_report {
-        true => read(&mut connection)?,
-        false => None,
-    };
+    }
     // The rest of the report must stay as old as the roles that it is judged by.
-    let fresh = report.unwrap_or_else(|| adapter::rehearsal(node, &info));
+    let fresh = read(&mut connection)?;
     let health = &mut node.health;
     health.vitals.defects = fresh.vitals.defects;
     health.vitals.disk = fresh.vitals.disk;

@@ -20,7 +20,7 @@ pub(crate) fn assign(params: &mut Params, name: &str, value: &str) -> Result<()>
     result.map_err(|error| anyhow!("{name}: {error}"))
 }
 
-/// The other parameters keep their defaults, and so do those that an earlier release lacks.
+/// The other parameters keep their defaults.
 pub(crate) fn read_settings(connector: &Connector, node: &Node) -> Result<Params> {
     let mut connection = connector.connect(&node.address)?;
     let reply = connection.call(&[&["CONFIG", "GET"], &NAMES[..]].concat())?;

@@ -21,7 +21,7 @@ impl Deployment {
         let running = self.nodes.iter().filter(|node| node.info.is_ok());
         let reporter = running.min_by_key(|node| {
             (
-                node.member_state() == Some("no-majority"),
+                node.is_in_minority(),
                 node.is_suspected,
                 node.vote != Some(Vote::Leader),
             )

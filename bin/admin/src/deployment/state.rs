@@ -30,8 +30,9 @@ impl Node {
         self.is_promotable() && self.health.successor == Some(Fitness::Unknown)
     }
 
-    pub(super) fn member_state(&self) -> Option<&str> {
-        self.get("shard_state").or(self.get("group_state"))
+    /// Whether INFO says that the node reaches no majority of the voters.
+    pub(super) fn is_in_minority(&self) -> bool {
+        self.get("shard_state").or(self.get("group_state")) == Some("no-majority")
     }
 }
 
@@ -91,7 +92,7 @@ impl Deployment {
         self.declared_replicas().or_else(reported)
     }
 
-    pub(super) fn declared_replicas(&self) -> Option<usize> {
+    fn declared_replicas(&self) -> Option<usize> {
         self.layout.as_ref()?.get("replicas")?.parse().ok()
     }
 }

@@ -84,22 +84,8 @@ fn read_node(connector: &Connector, node: &Node, time: Duration) -> Result<BTree
     };
     let counts = node.info.iter().flat_map(|it| it.numbered("db"));
     let counts = BTreeMap::from_iter(counts);
-    let mut lines = BTreeMap::from_iter(info.numbered("database_"));
-    if info.get("database_scan_in_progress").is_none() {
-        // A release before 0.10.0 has figures only for its whole dataset.
-        let key_bytes = node.dataset_bytes().unwrap_or(0) / node.keys().unwrap_or(0).max(1);
-        let policy = node.get("maxmemory_policy").unwrap_or_default();
-        let evicted = node.number("evicted_keys").unwrap_or(0);
-        for (db, counts) in &counts {
-            let bytes = key_bytes * counts.number("keys").unwrap_or(0);
-            let line =
-                format!("used_memory={bytes},maxmemory_policy={policy},evicted_keys={evicted}");
-            lines.insert(*db, Fields::parse_list(&line));
-        }
-    }
-    let usages = lines
-        .iter()
-        .map(|(db, line)| (*db as usize, usage(line, counts.get(db))));
+    let lines = info.numbered("database_");
+    let usages = lines.map(|(db, line)| (db as usize, usage(&line, counts.get(&db))));
     Ok(usages.collect())
 }
 

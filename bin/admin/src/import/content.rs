@@ -375,7 +375,7 @@ impl Fetch {
     pub(super) fn accept(&mut self, product: Product, request: &Request, reply: Value) {
         let command = request.command;
         match error_text(&reply) {
-            // Old versions and Garnet's cluster mode have no ETags. Other errors fail the key, to keep its ETag.
+            // Garnet has no ETags in cluster mode, or in its first versions. Other errors fail the key, to keep its ETag.
             Some(error)
                 if command == "GETWITHETAG"
                     && (is_unknown_command(&error)

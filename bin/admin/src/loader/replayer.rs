@@ -152,7 +152,7 @@ impl Replayer {
         self.flush()?;
         if self.skipped > 0 {
             output::notice(format!(
-                "warning: skipped {} in conflict with the data, as releases up to 0.4.0 could record; check those keys",
+                "warning: skipped {} in conflict with the data; check those keys",
                 output::count(self.skipped, "write")
             ));
         }

@@ -10,7 +10,7 @@ use crate::deployment::{Deployment, Node, POLL_INTERVAL, State, Vote};
 use crate::interrupt;
 use crate::output;
 
-/// How long a change is retried, which covers the election of a Raft leader and the agreement on a cluster version.
+/// How long a change is retried, which covers the election of a Raft leader.
 const RETRY_PERIOD: Duration = Duration::from_secs(10);
 /// How long a task first waits for the members to notice that a node has just stopped.
 const DETECTION_TIME: Duration = Duration::from_secs(5);
@@ -77,6 +77,7 @@ impl Operation {
             thread::sleep(POLL_INTERVAL);
             deployment = deployment.refresh(&connector)?;
         }
+        deployment.require_reports()?;
         Ok(Operation {
             deployment,
             connector,
@@ -138,7 +139,7 @@ impl Operation {
 
     pub(crate) fn refresh(&mut self) -> Result<()> {
         self.deployment = self.deployment.refresh(&self.connector)?;
-        Ok(())
+        self.deployment.require_reports()
     }
 
     /// Runs a command that may take until the deadline.

@@ -180,7 +180,7 @@ fn list(connector: &Connector, node: &Node) -> Result<Vec<File>> {
     let mut files = Vec::new();
     for entry in reply.elements().unwrap_or_default() {
         let mut file = File::of(node, &entry).context("its list of files is not understood")?;
-        // A node of an earlier release has no states, and no command to read them.
+        // A file whose states are missing or unreadable is still listed.
         if let Ok(Some(page)) = read_page(&mut connection, &file.name, Part::After, 0)
             && let Some(history) = parse_header(&page)
         {
@@ -276,13 +276,9 @@ fn read_page(
     let offset = offset.to_string();
     let mut request = vec!["CLUSTER", "QUARANTINE", "READ", name, &offset];
     request.extend(part.word());
-    match connection.call(&request) {
-        Ok(Value::Bulk(bytes)) => Ok(Some(bytes)),
-        Ok(_) => Ok(None),
-        Err(error) if ErrorReply::of(&error).is_some_and(|it| it.contains("subcommand")) => {
-            Err(error.context("the node with this file needs release 0.8.8 or later"))
-        }
-        Err(error) => Err(error),
+    match connection.call(&request)? {
+        Value::Bulk(bytes) => Ok(Some(bytes)),
+        _ => Ok(None),
     }
 }
 

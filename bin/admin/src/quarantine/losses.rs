@@ -191,7 +191,7 @@ enum Transaction {
 }
 
 /// The contents of a file of commands. It yields the states that need no earlier value, for a file that has no others.
-/// A deletion is not among them, because earlier releases wrote expiries and evictions in the same way.
+/// A deletion is not among them, because such a file may record expiries and evictions in the same way.
 #[derive(Default)]
 struct Writes {
     db: usize,

@@ -127,10 +127,6 @@ impl History {
                 output::word(name)
             );
         }
-        ensure!(
-            loader.only_database().is_none() || has_command(loader, b"backup|lock")?,
-            "the target lacks BACKUP LOCK, which --until needs for one database; upgrade it"
-        );
         Ok(())
     }
 

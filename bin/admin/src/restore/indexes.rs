@@ -68,7 +68,7 @@ impl Indexes {
         let all = self.merged()?;
         // FLUSHALL leaves a cluster's indexes.
         match (existing == Existing::Delete).then(|| loader.index_names()) {
-            // The target has an earlier release, or the user has no access to search.
+            // The user may have no access to search.
             Some(Err(error)) if ErrorReply::of(&error).is_some() => {}
             Some(names) => names?.iter().try_for_each(|name| loader.drop_index(name))?,
             None => {}

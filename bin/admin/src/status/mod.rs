@@ -78,13 +78,14 @@ fn read(flags: &Flags) -> Result<Report> {
     let deadline = Instant::now() + Duration::from_secs(flags.wait.into());
     loop {
         let connector = flags.target.connector()?;
-        let result = Deployment::survey(&connector, &connector.seed).map(|deployment| {
+        let result = Deployment::survey(&connector, &connector.seed).and_then(|deployment| {
+            deployment.require_reports()?;
             let deployment = deployment.rehearsed(&connector);
             let mut facts = deployment.facts();
             if flags.rolling {
                 facts.ignore(&IGNORED_WHILE_ROLLING);
             }
-            Report::new(&deployment, &facts)
+            Ok(Report::new(&deployment, &facts))
         });
         if result.as_ref().is_err_and(ErrorReply::is_denial)
             || Instant::now() >= deadline

@@ -9,16 +9,11 @@ use super::losses::{self, Loss};
 use crate::deployment::Deployment;
 use crate::output;
 
-const UNKNOWN_LIMITS: &str = "CONFIG GET is denied, so the following holds only with the default min-insync, \
-    min-replicas-to-write and cluster-replica-no-failover. ";
-
 #[derive(Debug, Serialize)]
 pub(crate) struct Tolerance {
     #[serde(flatten)]
     survived: health::Tolerance,
     fatal_losses: Vec<Loss>,
-    /// Whether a node has refused CONFIG GET, so that the other fields assume its defaults.
-    assumes_defaults: bool,
 }
 
 impl Tolerance {
@@ -27,8 +22,6 @@ impl Tolerance {
         Tolerance {
             survived: health::Tolerance::of(facts, &redundancy),
             fatal_losses: losses::of(deployment, &redundancy),
-            assumes_defaults: (deployment.nodes.iter())
-                .any(|it| it.info.is_ok() && !it.has_report && it.param("min-insync").is_none()),
         }
     }
 
@@ -49,9 +42,6 @@ impl Tolerance {
 
 impl fmt::Display for Tolerance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.assumes_defaults && self.survived.nodes > 0 {
-            f.write_str(UNKNOWN_LIMITS)?;
-        }
         self.survived.fmt(f)
     }
 }

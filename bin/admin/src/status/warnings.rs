@@ -81,11 +81,6 @@ const NODE_RULES: &[NodeRule] = &[
         applies: |node| node.refuses_rehearsal,
     },
     NodeRule {
-        message: "lags and refused writes can go unnoticed, because HEALTH REPORT is denied or unknown",
-        remedy: "Allow this user to run HEALTH, and finish any upgrade.",
-        applies: |node| node.get("almandine_version").is_some() && !node.has_report,
-    },
-    NodeRule {
         message: "some checks were skipped, because CONFIG GET is denied",
         remedy: "For all checks, use a user that may run CONFIG GET, which also reveals passwords.",
         applies: |node| node.info.is_ok() && node.config.is_none(),

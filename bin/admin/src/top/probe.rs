@@ -132,7 +132,7 @@ impl Probe {
 
     fn measure(&mut self, connector: &Connector, node: &Node, wants_hot_keys: bool) -> Result<()> {
         if self.connection.is_none() {
-            // The node may have been upgraded.
+            // The node may have restarted with other permissions.
             self.reading.causes.refused.clear();
         }
         let mut connection = self

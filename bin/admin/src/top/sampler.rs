@@ -51,8 +51,10 @@ pub(super) struct Sampler {
 
 impl Sampler {
     pub(super) fn connect(connector: Connector, seed: &Address) -> Result<Sampler> {
+        let deployment = Deployment::survey(&connector, seed)?;
+        deployment.require_reports()?;
         Ok(Sampler {
-            deployment: Deployment::survey(&connector, seed)?,
+            deployment,
             connector,
             seed: seed.clone(),
             probes: BTreeMap::new(),
@@ -60,12 +62,12 @@ impl Sampler {
         })
     }
 
-    /// Updates the list of nodes. Fails only if none of them replies.
+    /// Updates the list of nodes. Fails only if none of them replies, or one refuses its report.
     pub(super) fn refresh(&mut self) -> Result<()> {
         // The seed may be a name that outlives the addresses of all known nodes.
         let refreshed = self.deployment.refresh(&self.connector);
         self.deployment = refreshed.or_else(|_| Deployment::survey(&self.connector, &self.seed))?;
-        Ok(())
+        self.deployment.require_reports()
     }
 
     pub(super) fn sample(&mut self, wants_hot_keys: bool) -> Snapshot {

@@ -9,7 +9,7 @@ use indicatif::ProgressBar;
 
 use super::Pair;
 use super::report::{Comparison, Sample};
-use crate::client::{Connector, ErrorReply, field};
+use crate::client::{Connector, field};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -22,13 +22,7 @@ pub(super) fn compare(
 ) -> Result<Comparison> {
     let mut connection = connector.connect(&pair.replica.address)?;
     let unexpected = || format!("{} sent an unexpected reply", pair.replica);
-    let started = connection.call(&["REPLCONF", "VERIFY", "START"]);
-    let run = started.map_err(|error| match ErrorReply::of(&error) {
-        Some(reply) if reply.contains("Unrecognized") => {
-            error.context("it runs an earlier release")
-        }
-        _ => error,
-    })?;
+    let run = connection.call(&["REPLCONF", "VERIFY", "START"])?;
     let run = run.integer().and_then(|run| u64::try_from(run).ok());
     let run = run.with_context(unexpected)?;
     let (mut shown, mut last_probes, mut progressed_at) = (0, None, Instant::now());

@@ -14,7 +14,7 @@ labels: {app.kubernetes.io/name: {{ $name }}}
 {{- .Values.auth.existingSecret | default (include "almandine.name" .) | quote -}}
 {{- end -}}
 
-{{/* Empty without an endpoint. The values of an earlier release, as with --reuse-values, have none. */}}
+{{/* Empty without an endpoint. With --reuse-values, the values may lack its section. */}}
 {{- define "almandine.hasEndpoint" -}}
 {{- if and (ne .Values.mode "standalone") (.Values.endpoint).enabled }}true{{ end -}}
 {{- end -}}
@@ -64,11 +64,6 @@ labels: {app.kubernetes.io/name: {{ $name }}}
 {{- define "almandine.image" -}}
 image: {{ print .Values.image.repository ":" (.Values.image.tag | default .Chart.AppVersion) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
-{{- end -}}
-
-{{/* Empty unless the tag names a release before 0.8.6, which cannot run the Job in check.yaml. */}}
-{{- define "almandine.isOlderImage" -}}
-{{- with regexFind "^v?[0-9]+\\.[0-9]+\\.[0-9]+" (toString .Values.image.tag) }}{{ if semverCompare "<0.8.6" . }}true{{ end }}{{ end -}}
 {{- end -}}
 
 {{/* Empty unless OpenShift is to assign the IDs. A release whose pods it has admitted with the chart's keeps those. */}}
@@ -136,9 +131,8 @@ securityContext: {{- toYaml $security | nindent 2 }}
 {{- toYaml $flags -}}
 {{- end -}}
 
-{{/* The key of the metrics' password in the Secret. Empty if there is none, or if the image is too old to read it. */}}
+{{/* The key of the metrics' password in the Secret. Empty if there is none. */}}
 {{- define "almandine.metricsPasswordKey" -}}
-{{- $release := regexFind "^v?[0-9]+\\.[0-9]+\\.[0-9]+" (toString .Values.image.tag) | default .Chart.AppVersion -}}
-{{- $isGenerated := and .Values.serviceMonitor.enabled (not .Values.auth.existingSecret) (semverCompare ">=0.8.9" $release) -}}
+{{- $isGenerated := and .Values.serviceMonitor.enabled (not .Values.auth.existingSecret) -}}
 {{- .Values.auth.metricsPasswordKey | default (ternary "metrics-password" "" $isGenerated) -}}
 {{- end -}}

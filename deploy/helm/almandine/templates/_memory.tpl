@@ -13,11 +13,10 @@
 {{- include "almandine.bytes" (((.Values.resources).requests).memory | default ((.Values.resources).limits).memory) -}}
 {{- end -}}
 
-{{/* The request, lowered until the limit is 1.5 times as much, and 200 MiB more. A tiny limit still leaves 16 MiB.
-An older image keeps the request, because it cannot check that its data would fit. */}}
+{{/* The request, lowered until the limit is 1.5 times as much, and 200 MiB more. A tiny limit still leaves 16 MiB. */}}
 {{- define "almandine.maxmemory" -}}
 {{- $bytes := int64 (include "almandine.memoryRequest" .) -}}
-{{- with and (not (include "almandine.isOlderImage" .)) (int64 (include "almandine.bytes" ((.Values.resources).limits).memory)) -}}
+{{- with int64 (include "almandine.bytes" ((.Values.resources).limits).memory) -}}
   {{- $bytes = min ($bytes | default .) (div (mul . 2) 3) (max (sub . 209715200) 16777216) -}}
 {{- end -}}
 {{- $bytes -}}

@@ -2,7 +2,7 @@
 Checks the new parameters with the new image before any pod stops. It reads no file and needs no running pod, because
 those may be missing or broken until this very installation or upgrade.
 */ -}}
-{{- if and (dig "check" true .Values.hooks) (not (include "almandine.isOlderImage" .)) -}}
+{{- if dig "check" true .Values.hooks -}}
 {{- $name := include "almandine.name" . -}}
 {{- $parameters := include "almandine.parameters" . | fromYaml -}}
 {{- range $key, $value := .Values.config }}{{ $_ := set $parameters $key $value }}{{ end -}}

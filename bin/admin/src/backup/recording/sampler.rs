@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::topology::Homes;
-use anyhow::{Context, Error, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 
 use super::recorder::Shared;
 use super::tap::Tap;
 use super::timeline::{Point, Position, ShardPoint};
-use crate::client::{Address, Connection, ErrorReply};
+use crate::client::{Address, Connection};
 use crate::deployment::Deployment;
 use crate::time::Time;
 
@@ -81,7 +81,7 @@ impl Sampler {
                         point.shards.push(shard);
                     }
                 }
-                Err(error) => failure = Some(explain(error)),
+                Err(error) => failure = Some(error),
             }
         }
         if !point.is_complete() {
@@ -102,13 +102,6 @@ impl Sampler {
         loss.inspect(|&it| super::warn_of_loss(it));
         Ok(())
     }
-}
-
-fn explain(error: Error) -> Error {
-    if ErrorReply::of(&error).is_some_and(|it| it.contains("Unrecognized REPLCONF")) {
-        return error.context("a node runs a release without --follow");
-    }
-    error
 }
 
 impl Primary {

@@ -5,7 +5,7 @@ use almandine_catalog::params::{DATABASE_LIMITS, DATABASE_POLICIES, Params, Poli
 use anyhow::{Context, Result, anyhow, ensure};
 
 use crate::client::Connector;
-use crate::deployment::{Deployment, Mode, Node, Role, Usages, assign, read_settings};
+use crate::deployment::{Deployment, Mode, Node, Usages, assign, read_settings};
 use crate::members::operation::{CommonFlags, Operation};
 use crate::output;
 
@@ -58,20 +58,6 @@ fn describe(params: &Params, db: usize) -> String {
         Some(_) => format!("the policy {policy} and {limit}"),
         None => format!("the server's policy, which is now {policy}, and {limit}"),
     }
-}
-
-/// A node that does not know the parameters would evict a protected database after its promotion.
-fn check_releases(connector: &Connector, deployment: &Deployment) -> Result<()> {
-    let nodes = deployment.nodes.iter();
-    for node in nodes.filter(|it| it.info.is_ok() && it.role != Role::Witness) {
-        let mut connection = connector.connect(&node.address)?;
-        let reply = connection.call(&["CONFIG", "GET", DATABASE_POLICIES])?;
-        ensure!(
-            reply.elements().is_some_and(|it| !it.is_empty()),
-            "{node} has no settings for single databases; upgrade it first"
-        );
-    }
-    Ok(())
 }
 
 impl SetFlags {
@@ -128,7 +114,6 @@ fn plan(connector: &Connector, deployment: &Deployment, flags: &SetFlags) -> Res
         "there is no database {db}; the highest number is {}",
         count - 1
     );
-    check_releases(connector, deployment)?;
     let after = flags.applied_to(&before)?;
     output::line(format_args!(
         "Plan: give database {db} {}.",

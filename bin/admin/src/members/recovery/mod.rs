@@ -332,7 +332,7 @@ fn describe_loss(node: &Node) -> String {
             "all writes since it wrote its files {} s ago, and any that it lacked then",
             seconds(file_age_ms)
         ),
-        // A standalone replica and earlier releases know only when they gave up on the link.
+        // A standalone replica knows only when it gave up on the link.
         Recency::Unknown => match node.number("master_link_down_since_seconds") {
             Some(seconds) => format!(
                 "the writes that it has not received; its link has been down for at least {seconds} s"

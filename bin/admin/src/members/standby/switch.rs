@@ -9,7 +9,6 @@ use anyhow::{Context, Result, bail, ensure};
 use super::{
     Progress, is_following, link_problems, paired, require_fit, start, wait_until_writable,
 };
-use crate::client::ErrorReply;
 use crate::deployment::{Deployment, Site};
 use crate::interrupt;
 use crate::members::operation::{CommonFlags, Operation};
@@ -102,14 +101,7 @@ pub(super) fn run(flags: &Flags) -> Result<()> {
 /// The reports have just been checked, and are newer than what one node has heard of its peers. The request is not
 /// repeated after a lost reply, because that could switch back.
 fn request(operation: &Operation) -> Result<()> {
-    let is_unknown = |reply: &str| reply.starts_with("ERR unknown subcommand or wrong");
-    match operation.commit_once(&["CLUSTER", "STANDBY", "SWITCH", "FORCE"]) {
-        // Releases before 0.10 check nothing themselves.
-        Err(error) if ErrorReply::of(&error).is_some_and(is_unknown) => {
-            operation.commit_once(&["CLUSTER", "STANDBY", "SWITCH"])
-        }
-        result => result,
-    }
+    operation.commit_once(&["CLUSTER", "STANDBY", "SWITCH", "FORCE"])
 }
 
 /// Refuses a switch that could only time out.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 const NAME_FORMAT: &str = "%Y%m%dT%H%M%S%.3fZ";
 
 /// Unix time in milliseconds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Time(pub(crate) i64);
 
 impl Time {

@@ -9,15 +9,15 @@ use serde::{Deserialize, Serialize};
 use super::origin::Kinship;
 use super::recording::Position;
 use super::sample::Sample;
-use super::{Origin, Settings};
+use super::{Origin, Settings, migrations};
 use crate::store::Location;
 use crate::time::Time;
 
 pub(crate) const NAME: &str = "manifest.json";
 const VERSION: u32 = 1;
-/// Earlier releases would take the slots of such keys from their names, and leave most of them out.
+/// A reader of version 1 would take the slots of such keys from their names, and leave most of them out.
 const VERSION_WITH_WHOLE_DATABASES: u32 = 2;
-/// Earlier releases would take it for a complete backup: they would flush all databases for it, and prune complete ones.
+/// A reader of version 2 would take it for a complete backup, flush all databases for it, and prune complete ones.
 const VERSION_OF_ONE_DATABASE: u32 = 3;
 /// Enough for one file per slot.
 const SIZE_MAX: u64 = 16 << 20;
@@ -34,8 +34,8 @@ pub(crate) struct Manifest {
     /// Missing if the user was not allowed to read them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) settings: Option<Settings>,
-    /// Missing in the backups of releases up to 0.4.0, like `sample`.
-    pub(super) origin: Option<Origin>,
+    #[serde(default)]
+    pub(super) origin: Origin,
     pub(super) sample: Option<Sample>,
 }
 
@@ -60,6 +60,16 @@ pub(crate) struct ShardFile {
 }
 
 impl ShardFile {
+    /// Returns how many bytes of this file's stream that of `later` lacks, or `None` if they are unrelated.
+    pub(super) fn bytes_missing_from(&self, later: &ShardFile) -> Option<u64> {
+        let (own, later) = self.position.as_ref().zip(later.position.as_ref())?;
+        // A stream that has not ended is only behind, as when two backups run at once.
+        let common = own
+            .history
+            .common_offset(own.offset, &later.history, u64::MAX)?;
+        Some(own.offset.saturating_sub(common))
+    }
+
     pub(crate) fn check_name(&self) -> Result<()> {
         let name = &self.name;
         ensure!(
@@ -95,7 +105,7 @@ impl Manifest {
             database,
             files,
             settings,
-            origin: Some(origin),
+            origin,
             sample: Some(sample),
         }
     }
@@ -118,11 +128,14 @@ impl Manifest {
         Time((self.started_at as i64).saturating_mul(1000))
     }
 
-    /// Returns the time of the backup by the clock that expires keys.
-    pub(super) fn node_time(&self) -> Time {
-        self.origin
-            .as_ref()
-            .map_or(self.started(), |origin| origin.time)
+    /// Whether `test` holds for a file of this backup and one of `later`.
+    pub(super) fn any_files(
+        &self,
+        later: &Manifest,
+        test: impl Fn(&ShardFile, &ShardFile) -> bool,
+    ) -> bool {
+        let has_match = |own| later.files.iter().any(|theirs| test(own, theirs));
+        self.files.iter().any(has_match)
     }
 
     /// Whether the IDs, or else the addresses, are those of a running deployment.
@@ -133,10 +146,10 @@ impl Manifest {
                 .iter()
                 .any(|process| process.address == file.source)
         };
-        match self.origin.as_ref().map(|origin| origin.kinship(running)) {
-            Some(Kinship::Same | Kinship::Related) => true,
-            Some(Kinship::Foreign) => false,
-            Some(Kinship::Unknown) | None => self.files.iter().any(is_member),
+        match self.origin.kinship(running) {
+            Kinship::Same | Kinship::Related => true,
+            Kinship::Foreign => false,
+            Kinship::Unknown => self.files.iter().any(is_member),
         }
     }
 
@@ -152,7 +165,10 @@ impl Manifest {
         let size = path.size()?.with_context(|| {
             format!("{dir} has no {NAME}: it is incomplete, or not from `almandine backup`")
         })?;
-        Manifest::parse(&path.read(size, SIZE_MAX)?).with_context(|| format!("cannot use {path}"))
+        let parsed = Manifest::parse(&path.read(size, SIZE_MAX)?);
+        let mut manifest = parsed.with_context(|| format!("cannot use {path}"))?;
+        migrations::complete(&mut manifest, dir)?;
+        Ok(manifest)
     }
 
     fn parse(text: &[u8]) -> Result<Manifest> {

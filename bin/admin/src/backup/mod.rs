@@ -3,6 +3,7 @@
 mod download;
 mod extract;
 mod manifest;
+mod migrations;
 mod origin;
 pub(crate) mod recording;
 mod sample;

@@ -7,9 +7,9 @@ use crate::client::{Connector, Fields, in_parallel};
 use crate::deployment::{Deployment, Node, optional};
 use crate::time::Time;
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Origin {
-    /// Missing for standalone nodes, and for releases up to 0.4.0.
+    /// Missing for standalone nodes.
     pub(super) cluster_id: Option<String>,
     /// By the clock of a node, which is the one that expires keys.
     pub(super) time: Time,
@@ -21,7 +21,6 @@ pub(crate) struct Origin {
 pub(super) struct Process {
     pub(super) address: String,
     pub(super) run_id: String,
-    /// Missing for releases up to 0.4.0.
     home: Option<Home>,
     pub(super) uptime_seconds: u64,
     /// A primary with neither an AOF nor replicas drops its replication history after `repl-backlog-ttl`.
@@ -119,6 +118,11 @@ impl Origin {
             time: Time((number("server_time_usec") / 1000) as i64),
             processes: vec![process],
         })
+    }
+
+    /// Whether any node is recorded.
+    pub(super) fn is_known(&self) -> bool {
+        !self.processes.is_empty()
     }
 
     pub(super) fn process(&self, run_id: &str) -> Option<&Process> {

@@ -6,7 +6,7 @@ use almandine_cluster::slot::SlotSet;
 
 use super::Stored;
 use crate::backup::origin::Kinship;
-use crate::backup::{Manifest, Origin, ShardFile};
+use crate::backup::{Manifest, ShardFile, migrations};
 
 /// The share of keys or bytes below which a dataset has shrunk or been replaced.
 const REMAINING_MIN: f64 = 0.5;
@@ -53,16 +53,6 @@ pub(super) struct Comparison<'a> {
     has_recording: bool,
 }
 
-/// Returns how many bytes of the stream of `earlier` that of `later` lacks, or `None` if they are unrelated.
-fn missing_bytes(earlier: &ShardFile, later: &ShardFile) -> Option<u64> {
-    let (earlier, later) = earlier.position.as_ref().zip(later.position.as_ref())?;
-    // A stream that has not ended is only behind, as when two backups run at once.
-    let common = earlier
-        .history
-        .common_offset(earlier.offset, &later.history, u64::MAX)?;
-    Some(earlier.offset.saturating_sub(common))
-}
-
 impl<'a> Comparison<'a> {
     /// Returns `None` unless both backups are complete.
     pub(super) fn new(earlier: &'a Stored, later: &'a Stored) -> Option<Self> {
@@ -73,20 +63,11 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    fn origins(&self) -> Option<(&Origin, &Origin)> {
-        self.earlier.origin.as_ref().zip(self.later.origin.as_ref())
-    }
-
-    fn any_files(&self, test: impl Fn(&ShardFile, &ShardFile) -> bool) -> bool {
-        let has_match = |earlier| self.later.files.iter().any(|later| test(earlier, later));
-        self.earlier.files.iter().any(has_match)
-    }
-
     /// Whether the later backup has this share of the unexpired keys in `slots`, as far as the manifests show.
     fn retains(&self, slots: &SlotSet, share_min: f64) -> bool {
         let samples = self.earlier.sample.as_ref().zip(self.later.sample.as_ref());
         samples
-            .and_then(|(earlier, later)| earlier.share_in(later, slots, self.later.node_time()))
+            .and_then(|(earlier, later)| earlier.share_in(later, slots, self.later.origin.time))
             .map_or(!self.has_recording, |share| share >= share_min)
     }
 
@@ -95,52 +76,27 @@ impl<'a> Comparison<'a> {
         if self.earlier.database != self.later.database {
             return None;
         }
-        let is_contained = |earlier: &_, later: &_| missing_bytes(earlier, later) == Some(0);
-        let kinship = match self.origins() {
-            Some((earlier, later)) => earlier.kinship(later),
-            // A manifest of a release up to 0.4.0 can prove no more than this.
-            None if self.any_files(|earlier, later| {
-                earlier.source == later.source && is_contained(earlier, later)
-            }) =>
-            {
-                Kinship::Same
-            }
-            None => Kinship::Unknown,
+        let (earlier, later) = (self.earlier, self.later);
+        let is_contained = |file: &ShardFile, next: &_| file.bytes_missing_from(next) == Some(0);
+        let retains_keys = || self.retains(&SlotSet::full(), REMAINING_MIN);
+        let kinship = match earlier.origin.kinship(&later.origin) {
+            Kinship::Unknown => migrations::guess_kinship(earlier, later, retains_keys),
+            proven => proven,
         };
         match kinship {
             Kinship::Same => Some(Evidence::Identity),
             Kinship::Foreign => None,
-            _ if self.any_files(is_contained) => Some(Evidence::History),
+            _ if earlier.any_files(later, is_contained) => Some(Evidence::History),
             Kinship::Related => Some(Evidence::Likeness),
-            Kinship::Unknown => self.looks_restarted().then_some(Evidence::Likeness),
+            Kinship::Unknown => None,
         }
-    }
-
-    /// Guesses from the address and the data whether a node of a release up to 0.4.0 has restarted.
-    fn looks_restarted(&self) -> bool {
-        let origins = self.origins();
-        if origins.is_some_and(|(earlier, later)| earlier.has_home() && later.has_home()) {
-            return false;
-        }
-        let has_restarted = self.any_files(|earlier, later| earlier.source == later.source)
-            && origins.is_none_or(|(earlier, later)| later.has_started_since(earlier));
-        let may_lack_history = self.later.origin.as_ref().is_none_or(Origin::drops_history)
-            || self
-                .earlier
-                .origin
-                .as_ref()
-                .is_some_and(Origin::drops_history);
-        let has_related_data = self
-            .any_files(|earlier, later| missing_bytes(earlier, later).is_some())
-            || (may_lack_history && self.retains(&SlotSet::full(), REMAINING_MIN));
-        has_restarted && has_related_data
     }
 
     /// Compares consecutive backups of one deployment.
     pub(super) fn loss(&self) -> Option<Loss> {
-        if let Some((earlier, later)) = self.origins()
-            && later.has_counted(earlier, |process| process.flushes)
-        {
+        let (earlier, later) = (&self.earlier.origin, &self.later.origin);
+        // Without the earlier counters, a flush may have preceded both backups.
+        if earlier.is_known() && later.has_counted(earlier, |process| process.flushes) {
             if later.has_counted(earlier, |process| process.restores) && self.earlier.keys() > 0 {
                 return Some(Loss::Rollback);
             }
@@ -156,7 +112,8 @@ impl<'a> Comparison<'a> {
 
     fn loss_of(&self, file: &ShardFile) -> Option<Loss> {
         let related = self.later.files.iter();
-        let related = related.filter_map(|later| Some((missing_bytes(file, later)?, &later.slots)));
+        let related =
+            related.filter_map(|later| Some((file.bytes_missing_from(later)?, &later.slots)));
         match related.min_by_key(|&(missing, _)| missing) {
             Some((0, _)) => None,
             // A shard with other slots may have branched off when a replica became its primary.
@@ -171,24 +128,20 @@ impl<'a> Comparison<'a> {
 
     /// Whether the source of `file` is still running, keeps no replication history, and has not synced from another node.
     fn has_dropped_history(&self, file: &ShardFile) -> bool {
-        self.origins().is_some_and(|(earlier, later)| {
-            let mut sources = earlier
-                .processes
-                .iter()
-                .filter(|process| process.address == file.source);
-            sources.any(|then| {
-                let now = later.process(&then.run_id);
-                now.is_some_and(|now| {
-                    (then.drops_history || now.drops_history)
-                        && now.replicated_bytes == then.replicated_bytes
-                })
+        let processes = self.earlier.origin.processes.iter();
+        let mut sources = processes.filter(|process| process.address == file.source);
+        sources.any(|then| {
+            let now = self.later.origin.process(&then.run_id);
+            now.is_some_and(|now| {
+                (then.drops_history || now.drops_history)
+                    && now.replicated_bytes == then.replicated_bytes
             })
         })
     }
 
     /// Whether the later backup took a snapshot first, which can happen when both run at once.
     pub(super) fn is_behind(&self) -> bool {
-        self.any_files(|earlier, later| {
+        self.earlier.any_files(self.later, |earlier, later| {
             let positions = earlier.position.as_ref().zip(later.position.as_ref());
             positions.is_some_and(|(earlier, later)| {
                 earlier.history.id() == later.history.id() && later.offset < earlier.offset
@@ -212,7 +165,7 @@ impl<'a> Comparison<'a> {
             let sample = earlier.sample.as_ref();
             amount as f64
                 * sample.map_or(1.0, |sample| {
-                    sample.unexpired_share(slots, later.node_time())
+                    sample.unexpired_share(slots, later.origin.time)
                 })
         };
         let has_shard_shrunk = |file: &ShardFile| {

@@ -6,7 +6,6 @@ use std::ops::RangeInclusive;
 use anyhow::{Error, Result, ensure};
 
 use crate::backup::recording::{SegmentName, Tally};
-use crate::backup::scan::read_position;
 use crate::backup::{Manifest, is_backup_file, manifest};
 use crate::store::{FileInfo, Location};
 use crate::time::Time;
@@ -63,17 +62,13 @@ impl State {
         if size(manifest::NAME).is_none() {
             return Ok(State::Unfinished);
         }
-        let mut manifest = Manifest::read(dir)?;
-        for file in &mut manifest.files {
+        let manifest = Manifest::read(dir)?;
+        for file in &manifest.files {
             ensure!(
                 size(&file.name) == Some(file.bytes),
                 "{} is missing or has the wrong size",
                 file.name
             );
-            // The manifests of releases up to 0.4.0 identify nothing, but their snapshots do.
-            if manifest.origin.is_none() {
-                file.position = read_position(&dir.join(&file.name), file.bytes)?;
-            }
         }
         Ok(State::Complete(Box::new(manifest)))
     }

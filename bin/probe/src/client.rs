@@ -1,10 +1,12 @@
 //! A blocking client that exposes replies exactly as sent, unlike application client libraries.
 
-use std::io::{self, BufReader, ErrorKind, Write};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::mem::MaybeUninit;
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use almandine_protocol::{Malformed, ReplyDecoder, Value, Version, write_request};
+use socket2::Socket;
 
 /// Default reply timeout; see [`Client::timeout`].
 const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -40,23 +42,58 @@ impl From<io::Error> for ClientError {
     }
 }
 
+/// A protocol between RESP and the socket, such as TLS. It has a separate handle of the socket.
+pub trait Layer: Read + Write + Send + Sync {}
+
+impl<T: Read + Write + Send + Sync> Layer for T {}
+
+struct Stream {
+    socket: Socket,
+    layer: Option<Box<dyn Layer>>,
+}
+
+impl Stream {
+    fn top(&mut self) -> &mut dyn Layer {
+        match &mut self.layer {
+            Some(layer) => layer,
+            None => &mut self.socket,
+        }
+    }
+}
+
+impl Read for Stream {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.top().read(buffer)
+    }
+}
+
 /// One connection to a server.
 pub struct Client {
-    stream: BufReader<TcpStream>,
+    stream: BufReader<Stream>,
     decoder: ReplyDecoder,
-    timeout: Duration,
+    /// Limits the time for a complete reply. Without it, the timeouts of the socket limit each read and write.
+    timeout: Option<Duration>,
 }
 
 impl Client {
+    /// Uses a connected socket, and keeps its timeouts. A reply with a line longer than `line_max` is malformed.
+    pub fn new(socket: Socket, layer: Option<Box<dyn Layer>>, line_max: Option<usize>) -> Client {
+        let mut decoder = ReplyDecoder::default();
+        decoder.line_max = line_max;
+        Client {
+            stream: BufReader::with_capacity(READ_SIZE, Stream { socket, layer }),
+            decoder,
+            timeout: None,
+        }
+    }
+
     /// Connects using RESP2.
     pub fn connect(address: SocketAddr) -> io::Result<Client> {
         let stream = TcpStream::connect_timeout(&address, REPLY_TIMEOUT)?;
         stream.set_nodelay(true)?;
-        Ok(Client {
-            stream: BufReader::with_capacity(READ_SIZE, stream),
-            decoder: ReplyDecoder::default(),
-            timeout: REPLY_TIMEOUT,
-        })
+        let mut client = Client::new(stream.into(), None, None);
+        client.timeout(REPLY_TIMEOUT);
+        Ok(client)
     }
 
     /// Connects, and sends `HELLO 3` if `version` is RESP3.
@@ -74,7 +111,7 @@ impl Client {
 
     /// Sets the timeout for subsequent operations.
     pub fn timeout(&mut self, timeout: Duration) {
-        self.timeout = timeout;
+        self.timeout = Some(timeout);
     }
 
     /// Sends a request and awaits its reply.
@@ -97,8 +134,12 @@ impl Client {
 
     /// Sends arbitrary bytes.
     pub fn send_raw(&mut self, bytes: &[u8]) -> Result<(), ClientError> {
-        self.socket().set_write_timeout(Some(self.timeout))?;
-        Ok(self.socket().write_all(bytes)?)
+        if self.timeout.is_some() {
+            self.socket().set_write_timeout(self.timeout)?;
+        }
+        let stream = self.stream.get_mut().top();
+        stream.write_all(bytes)?;
+        Ok(stream.flush()?)
     }
 
     /// Sends all requests, then awaits all replies.
@@ -116,16 +157,19 @@ impl Client {
 
     /// Waits for the next reply or push message.
     pub fn receive(&mut self) -> Result<Value, ClientError> {
-        let deadline = Instant::now() + self.timeout;
+        let deadline = self.timeout.map(|it| Instant::now() + it);
         loop {
-            if self.stream.buffer().is_empty() {
+            if let Some(deadline) = deadline
+                && self.stream.buffer().is_empty()
+            {
                 let remaining = deadline.saturating_duration_since(Instant::now());
                 if remaining.is_zero() {
                     return Err(ClientError::TimedOut);
                 }
                 self.socket().set_read_timeout(Some(remaining))?;
             }
-            if let Some(value) = self.decode_more()? {
+            let decoded = self.decoder.read(&mut self.stream)?;
+            if let Some(value) = decoded.map_err(ClientError::Malformed)? {
                 return Ok(value);
             }
         }
@@ -147,7 +191,7 @@ impl Client {
         if !self.stream.buffer().is_empty() {
             return true;
         }
-        let mut byte = [0];
+        let mut byte = [MaybeUninit::uninit()];
         if self.socket().set_nonblocking(true).is_err() {
             return true;
         }
@@ -170,15 +214,17 @@ impl Client {
 
     /// Returns the client's address as the server sees it.
     pub fn local_address(&self) -> io::Result<SocketAddr> {
-        self.socket().local_addr()
+        let address = self.socket().local_addr()?.as_socket();
+        address.ok_or_else(|| ErrorKind::Unsupported.into())
     }
 
-    fn socket(&self) -> &TcpStream {
-        self.stream.get_ref()
+    /// Returns the bytes after the last reply, for data that is not RESP.
+    pub fn input(&mut self) -> &mut impl BufRead {
+        &mut self.stream
     }
 
-    fn decode_more(&mut self) -> Result<Option<Value>, ClientError> {
-        let decoded = self.decoder.read(&mut self.stream)?;
-        decoded.map_err(ClientError::Malformed)
+    /// Returns the socket, for its options.
+    pub fn socket(&self) -> &Socket {
+        &self.stream.get_ref().socket
     }
 }

@@ -1,5 +1,5 @@
-//! A test client and write checker for the failover drill (a self-test that kills nodes under load) and the integration
-//! tests.
+//! The blocking client of the subcommands and the tests, and a write checker for the failover drill (a self-test that
+//! kills nodes under load) and the integration tests.
 //!
 //! ```text
 //!   application.rs clients of the endpoint, which must see no failover
@@ -33,7 +33,7 @@ mod writer;
 pub use almandine_protocol::Value;
 
 pub use application::{Application, Failure};
-pub use client::{Client, ClientError};
+pub use client::{Client, ClientError, Layer};
 pub use deployment::{Deployment, RaftStatus};
 pub use history::Verification;
 pub use load::{under_load, wait_for_writes};

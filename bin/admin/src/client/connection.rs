@@ -1,21 +1,19 @@
-//! A blocking RESP2 connection.
+//! What the subcommands add to the blocking client: typed errors, renewed tokens and the node's reserved slots.
 
 use std::fmt;
-use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::io::{self, BufRead, ErrorKind, Read};
 use std::path::Path;
 use std::time::Duration;
 
-use almandine_protocol::{ReplyDecoder, Value, write_request};
+use almandine_probe::{Client, ClientError};
+use almandine_protocol::{Value, write_request};
 use almandine_tls::ClientTls;
-use anyhow::{Context, Error, Result, bail};
-use socket2::Socket;
+use anyhow::{Context, Error, Result};
 
 use super::renewal::Renewal;
-use super::transport::{Stage, Stream, Transport};
+use super::transport::{Stage, Transport};
 use super::{Address, Fields};
 
-const READ_SIZE: usize = 64 * 1024;
-const LINE_MAX: usize = 64 * 1024;
 /// The only reply of a node that is at `maxclients`.
 const REFUSAL: &str = "ERR max number of clients reached";
 
@@ -53,9 +51,7 @@ impl std::error::Error for ErrorReply {}
 ///
 /// If the node refuses it because of `maxclients`, it moves to one of the node's reserved slots.
 pub(crate) struct Connection {
-    stream: BufReader<Box<dyn Stream>>,
-    /// The socket under `stream`, for setting timeouts.
-    socket: Socket,
+    client: Client,
     address: Address,
     transport: Transport,
     stage: Stage,
@@ -66,10 +62,8 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(super) fn open(transport: &Transport, address: &Address) -> io::Result<Connection> {
-        let (stream, socket) = transport.open(address)?;
         Ok(Connection {
-            stream: BufReader::with_capacity(READ_SIZE, stream),
-            socket,
+            client: transport.open(address)?,
             address: address.clone(),
             transport: transport.clone(),
             stage: Stage::Unused,
@@ -119,19 +113,22 @@ impl Connection {
 
     /// Sets how long a read or a write may make no progress.
     pub(crate) fn set_timeout(&mut self, timeout: Duration) -> io::Result<()> {
-        self.socket.set_read_timeout(Some(timeout))?;
-        self.socket.set_write_timeout(Some(timeout))
+        self.limit_silence(Some(timeout))
     }
 
     /// Lets commands block for any time.
     pub(crate) fn clear_timeout(&mut self) -> io::Result<()> {
-        self.socket.set_read_timeout(None)?;
-        self.socket.set_write_timeout(None)
+        self.limit_silence(None)
+    }
+
+    fn limit_silence(&self, timeout: Option<Duration>) -> io::Result<()> {
+        self.client.socket().set_read_timeout(timeout)?;
+        self.client.socket().set_write_timeout(timeout)
     }
 
     /// Waits for a reply, and returns whether the connection has ended instead.
     pub(crate) fn is_at_end(&mut self) -> bool {
-        !matches!(self.stream.fill_buf(), Ok([_, ..]))
+        !matches!(self.client.input().fill_buf(), Ok([_, ..]))
     }
 
     /// Runs a command. An error reply becomes an [`ErrorReply`].
@@ -226,19 +223,15 @@ impl Connection {
         if let Some(first) = &mut self.first_requests {
             first.extend_from_slice(requests);
         }
-        let stream = self.stream.get_mut();
-        let Err(error) = stream.write_all(requests).and_then(|()| stream.flush()) else {
+        let Err(error) = self.client.send_raw(requests) else {
             if self.stage == Stage::Unused {
                 self.stage = Stage::Unanswered;
             }
             return Ok(());
         };
-        let described = self.describe(&error);
         // A full node may have sent its refusal and closed the connection before the write.
-        let is_closed = matches!(
-            error.kind(),
-            ErrorKind::BrokenPipe | ErrorKind::ConnectionReset | ErrorKind::ConnectionAborted
-        );
+        let is_closed = matches!(error, ClientError::Closed);
+        let described = self.describe(error);
         match self.first_requests.take() {
             Some(first) if is_closed && self.decode().is_ok_and(|it| is_refusal(&it)) => {
                 self.move_to_reserved_slot(&first)
@@ -263,13 +256,17 @@ impl Connection {
     /// Reads a reply that is an array of strings, whatever length it announces, and skips the next reply. That one must
     /// be no string.
     pub(crate) fn receive_until_next_reply(&mut self) -> Result<Value> {
-        let is_array = self.stream.fill_buf().is_ok_and(|it| it.starts_with(b"*"));
+        let is_array = self
+            .client
+            .input()
+            .fill_buf()
+            .is_ok_and(|it| it.starts_with(b"*"));
         if !is_array {
             let reply = self.receive()?;
             return self.receive().map(|_| reply);
         }
-        let skipped = self.stream.skip_until(b'\n');
-        skipped.map_err(|error| self.describe(&error))?;
+        let skipped = self.client.input().skip_until(b'\n');
+        skipped.map_err(|error| self.describe(error))?;
         let mut elements = Vec::new();
         while let element @ Value::Bulk(_) = self.receive()? {
             elements.push(element);
@@ -279,11 +276,14 @@ impl Connection {
 
     /// Waits up to the connect timeout for the node to close the connection.
     fn has_closed(&mut self) -> io::Result<bool> {
-        let timeout = self.socket.read_timeout()?;
+        let timeout = self.client.socket().read_timeout()?;
         // macOS rejects options on a socket that has been reset, where a read returns at once anyway.
-        let _ = self.socket.set_read_timeout(Some(self.transport.timeout));
+        let _ = self
+            .client
+            .socket()
+            .set_read_timeout(Some(self.transport.timeout));
         let has_closed = self.is_readable() && self.is_at_end();
-        let _ = self.socket.set_read_timeout(timeout);
+        let _ = self.client.socket().set_read_timeout(timeout);
         Ok(has_closed)
     }
 
@@ -297,60 +297,45 @@ impl Connection {
         {
             return Err(error);
         }
-        match self.socket.write_timeout()? {
-            Some(timeout) => reserved.set_timeout(timeout)?,
-            None => reserved.clear_timeout()?,
-        }
+        reserved.limit_silence(self.client.socket().write_timeout()?)?;
         *self = reserved;
         self.send(requests)
     }
 
     fn decode(&mut self) -> Result<Value> {
         if self.stage != Stage::Established {
-            match self.stream.fill_buf() {
+            match self.client.input().fill_buf() {
                 Ok(start) => self.transport.check_protocol(&self.address, start)?,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(self.describe(&error)),
+                Err(error) => return Err(self.describe(error)),
             }
         }
-        let mut decoder = ReplyDecoder::default();
-        decoder.line_max = Some(LINE_MAX);
-        loop {
-            match decoder.read(&mut self.stream) {
-                Ok(Ok(None)) => {}
-                Ok(Ok(Some(reply))) => {
-                    self.stage = Stage::Established;
-                    return Ok(reply);
-                }
-                Ok(Err(_)) => bail!(
-                    "{}: the reply is not RESP; check the port and the TLS flags",
-                    self.name()
-                ),
-                Err(error) => return Err(self.describe(&error)),
-            }
-        }
+        let reply = self.client.receive().map_err(|it| self.describe(it))?;
+        self.stage = Stage::Established;
+        Ok(reply)
     }
 
     /// Reads at least one byte of data that is not RESP, such as a snapshot. Returns how many.
     pub(crate) fn read_raw(&mut self, buffer: &mut [u8]) -> Result<usize> {
-        match self.stream.read(buffer) {
-            Ok(0) => Err(self.describe(&ErrorKind::UnexpectedEof.into())),
-            result => result.map_err(|error| self.describe(&error)),
+        match self.client.input().read(buffer) {
+            Ok(0) => Err(self.describe(ClientError::Closed)),
+            result => result.map_err(|error| self.describe(error)),
         }
     }
 
     /// Waits for data or the end of the connection. Returns `false` after the timeout, and the connection stays usable.
     pub(crate) fn is_readable(&mut self) -> bool {
         use ErrorKind::{Interrupted, TimedOut, WouldBlock};
-        !matches!(self.stream.fill_buf(), Err(error) if matches!(error.kind(), WouldBlock | TimedOut | Interrupted))
+        !matches!(self.client.input().fill_buf(), Err(error) if matches!(error.kind(), WouldBlock | TimedOut | Interrupted))
     }
 
     fn name(&self) -> String {
         self.transport.name(&self.address)
     }
 
-    fn describe(&self, error: &io::Error) -> Error {
-        self.transport.describe(&self.address, error, self.stage)
+    fn describe(&self, error: impl Into<ClientError>) -> Error {
+        self.transport
+            .describe(&self.address, &error.into(), self.stage)
     }
 }
 

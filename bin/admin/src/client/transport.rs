@@ -1,19 +1,18 @@
 //! Opens sockets to nodes, and names the likely cause when one fails.
 
-use std::io::{self, ErrorKind, Read, Write};
+use std::io;
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use almandine_probe::{Client, ClientError, Layer};
 use almandine_tls::ClientTls;
 use anyhow::{Error, anyhow};
 use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::Address;
 
-pub(super) trait Stream: Read + Write + Send {}
-
-impl<S: Read + Write + Send> Stream for S {}
+const LINE_MAX: usize = 64 * 1024;
 
 /// Parts of the errors of rustls, and their causes. `--` stands for the prefix of the flags.
 const TLS_CAUSES: [(&str, &str); 9] = [
@@ -53,16 +52,15 @@ pub(super) struct Transport {
 }
 
 impl Transport {
-    /// Returns the stream, and the socket under it.
-    pub(super) fn open(&self, address: &Address) -> io::Result<(Box<dyn Stream>, Socket)> {
+    pub(super) fn open(&self, address: &Address) -> io::Result<Client> {
         let socket = self.connect(address)?;
         socket.set_read_timeout(Some(self.timeout))?;
         socket.set_write_timeout(Some(self.timeout))?;
-        let stream: Box<dyn Stream> = match &self.tls {
-            Some(tls) => Box::new(tls.wrap(socket.try_clone()?, &address.host)?),
-            None => Box::new(socket.try_clone()?),
+        let layer: Option<Box<dyn Layer>> = match &self.tls {
+            Some(tls) => Some(Box::new(tls.wrap(socket.try_clone()?, &address.host)?)),
+            None => None,
         };
-        Ok((stream, socket))
+        Ok(Client::new(socket, layer, Some(LINE_MAX)))
     }
 
     fn connect(&self, address: &Address) -> io::Result<Socket> {
@@ -87,18 +85,23 @@ impl Transport {
     }
 
     /// Describes a failed read or write.
-    pub(super) fn describe(&self, address: &Address, error: &io::Error, stage: Stage) -> Error {
-        let (address, text) = (self.name(address), error.to_string());
-        if let Some((_, cause)) = TLS_CAUSES.iter().find(|(part, _)| text.contains(part)) {
-            return anyhow!("{address}: {text}; {}", self.with_flags(cause));
-        }
-        let (event, is_closed) = match error.kind() {
-            ErrorKind::WouldBlock | ErrorKind::TimedOut => ("did not reply in time", false),
-            ErrorKind::UnexpectedEof
-            | ErrorKind::ConnectionReset
-            | ErrorKind::ConnectionAborted
-            | ErrorKind::BrokenPipe => ("closed the connection", true),
-            _ => return anyhow!("{address}: {text}"),
+    pub(super) fn describe(&self, address: &Address, error: &ClientError, stage: Stage) -> Error {
+        let address = self.name(address);
+        let (event, is_closed) = match error {
+            ClientError::TimedOut => ("did not reply in time", false),
+            ClientError::Closed => ("closed the connection", true),
+            ClientError::Malformed(_) => {
+                return anyhow!(
+                    "{address}: the reply is not RESP; check the port and the TLS flags"
+                );
+            }
+            ClientError::Io(error) => {
+                let text = error.to_string();
+                return match TLS_CAUSES.iter().find(|(part, _)| text.contains(part)) {
+                    Some((_, cause)) => anyhow!("{address}: {text}; {}", self.with_flags(cause)),
+                    None => anyhow!("{address}: {text}"),
+                };
+            }
         };
         let cause = match (stage, &self.tls) {
             (Stage::Unused, Some(_)) => "; check that this is its TLS port",

@@ -13,7 +13,7 @@ use super::extract::extract;
 use super::sample::Sample;
 use super::scan::{Scanned, read_position, scan};
 use crate::backup::recording::{Base, Position};
-use crate::client::{Address, Connection, Connector, ErrorReply};
+use crate::client::{Address, Connection, Connector, ErrorReply, Wording};
 use crate::store::Location;
 use crate::time::Time;
 
@@ -67,11 +67,7 @@ impl Download {
         let mut connection = connector.connect(address)?;
         connection.call(&["REPLCONF", "capa", "eof"])?;
         match connection.call(&["PSYNC", "?", "no offset"]) {
-            Err(error)
-                if !ErrorReply::of(&error).is_some_and(|it| it.contains("not an integer")) =>
-            {
-                Err(error)
-            }
+            Err(error) if !Wording::NotAnInteger.caused(&error) => Err(error),
             _ => Ok(()),
         }
     }

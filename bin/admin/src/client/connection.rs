@@ -1,6 +1,5 @@
 //! What the subcommands add to the blocking client: typed errors, renewed tokens and the node's reserved slots.
 
-use std::fmt;
 use std::io::{self, BufRead, ErrorKind, Read};
 use std::path::Path;
 use std::time::Duration;
@@ -12,40 +11,7 @@ use anyhow::{Context, Error, Result};
 
 use super::renewal::Renewal;
 use super::transport::{Stage, Transport};
-use super::{Address, Fields};
-
-/// The only reply of a node that is at `maxclients`.
-const REFUSAL: &str = "ERR max number of clients reached";
-
-/// The text of an error reply.
-#[derive(Debug)]
-pub(crate) struct ErrorReply(pub(crate) String);
-
-impl ErrorReply {
-    /// Returns the reply that caused `error`, or `None` if the server did not reply.
-    pub(crate) fn of(error: &Error) -> Option<&str> {
-        error
-            .downcast_ref::<ErrorReply>()
-            .map(|reply| reply.0.as_str())
-    }
-
-    /// Whether the server refused the user, so that another attempt is pointless.
-    pub(crate) fn is_denial(error: &Error) -> bool {
-        let code = ErrorReply::of(error).and_then(|reply| reply.split(' ').next());
-        matches!(code, Some("WRONGPASS" | "NOAUTH" | "NOPERM"))
-    }
-}
-
-impl fmt::Display for ErrorReply {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0.starts_with("NOAUTH") {
-            true => write!(f, "{} Set REDISCLI_AUTH or pass --password.", self.0),
-            false => f.write_str(&self.0),
-        }
-    }
-}
-
-impl std::error::Error for ErrorReply {}
+use super::{Address, ErrorReply, Fields, Wording};
 
 /// A connection to one node. It is unusable after any failure other than an [`ErrorReply`].
 ///
@@ -293,7 +259,7 @@ impl Connection {
         reserved.first_requests = None;
         // Redis lacks the command, but may have a free slot by now.
         if let Err(error) = reserved.call(&["CLIENT", "RESERVE"])
-            && ErrorReply::of(&error).is_none_or(|reply| reply == REFUSAL)
+            && ErrorReply::of(&error).is_none_or(|reply| Wording::TooManyClients.matches(reply))
         {
             return Err(error);
         }
@@ -340,5 +306,5 @@ impl Connection {
 }
 
 fn is_refusal(reply: &Value) -> bool {
-    matches!(reply, Value::Error(text) if text == REFUSAL.as_bytes())
+    matches!(reply, Value::Error(text) if Wording::TooManyClients.matches(&String::from_utf8_lossy(text)))
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Error, Result};
 
-use crate::client::ErrorReply;
+use crate::client::{ErrorReply, Wording, error_code};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Longer than an ordinary failover.
@@ -38,12 +38,7 @@ pub(crate) struct Retry {
 impl Retry {
     /// Whether a request that got this error reply may succeed later or on another node.
     pub(crate) fn is_transient(reply: &str) -> bool {
-        // A demoted primary rejects WAIT and WAITAOF with the generic code.
-        reply
-            .split(' ')
-            .next()
-            .is_some_and(|code| TRANSIENT_CODES.contains(&code))
-            || reply.contains("cannot be used with replica instances")
+        TRANSIENT_CODES.contains(&error_code(reply)) || Wording::WaitOnReplica.matches(reply)
     }
 
     /// Returns a message for the operator, once, when the wait becomes long.

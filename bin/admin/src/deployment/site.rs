@@ -72,6 +72,11 @@ impl<'a> Site<'a> {
         self.reporter.get("site_peer_error")
     }
 
+    /// Whether the peer error is that only one of the two sites is a cluster.
+    pub(crate) fn has_other_mode(self) -> bool {
+        self.reporter.get("site_problem_code") == Some("other-mode")
+    }
+
     /// Returns the time since the other site last answered any node.
     pub(crate) fn silence_ms(self) -> Option<u64> {
         let nodes = self.deployment.nodes.iter();
@@ -147,6 +152,11 @@ impl Node {
     /// Returns the state of a primary's link to the other site.
     pub(crate) fn site_link(&self) -> Option<&str> {
         self.get("site_link")
+    }
+
+    /// Whether the problem of that link is that the source refuses to be followed.
+    pub(crate) fn is_site_link_rejected(&self) -> bool {
+        self.get("site_problem_code") == Some("link-rejected")
     }
 
     /// Returns why that link is not up, if the node knows.

@@ -7,11 +7,11 @@ use almandine_protocol::Value;
 use almandine_storage::Json;
 
 use super::reader::{
-    Bytes, Expiry, Outcome, Product, Request, error_text, is_unknown_command, push, scan_page,
-    string, strings,
+    Bytes, Expiry, Outcome, Product, Request, error_text, push, scan_page, string, strings,
 };
 use super::stream::Stream;
 use super::time_series::Series;
+use crate::client::Wording;
 use crate::loader::Job;
 
 /// The number of elements in one request or reply.
@@ -378,8 +378,8 @@ impl Fetch {
             // Garnet has no ETags in cluster mode, or in its first versions. Other errors fail the key, to keep its ETag.
             Some(error)
                 if command == "GETWITHETAG"
-                    && (is_unknown_command(&error)
-                        || error.to_ascii_lowercase().contains("cluster mode")
+                    && (Wording::UnknownCommand.matches(&error)
+                        || Wording::NotInClusterMode.matches(&error)
                         || error.starts_with("WRONGTYPE")) =>
             {
                 *self = Fetch::new(&Kind::String)
@@ -388,7 +388,7 @@ impl Fetch {
                 *self = Fetch::new(&Kind::String)
             }
             // A server without the command has no such TTLs. Any other error fails the key, whose TTLs would be lost.
-            Some(error) if reads_expiries(request) && is_unknown_command(&error) => {}
+            Some(error) if reads_expiries(request) && Wording::UnknownCommand.matches(&error) => {}
             // The read has failed, which is harmless if the key has gone.
             _ if command == "EXISTS" => {
                 if reply.integer() == Some(0) {

@@ -161,6 +161,12 @@ impl Copier<'_> {
             let Some(content) = content.transpose() else {
                 continue;
             };
+            // A key of an unknown type has been read as JSON, in vain.
+            if let (Err(_), Kind::Other(kind)) = (&content, &key.kind) {
+                let reason = format!("type {kind} needs a DUMP that the target can restore");
+                self.fail(db, &key.name, reason);
+                continue;
+            }
             let mut job = Job::new(db, &key.name);
             let prepared = content
                 .map(|mut content| {
@@ -174,13 +180,9 @@ impl Copier<'_> {
                         .check(&job)
                         .map_err(|error| error.to_string())
                 });
-            match (prepared, &key.kind) {
-                (Ok(()), _) => jobs.push(job),
-                (Err(reason), Kind::Other(kind)) if reason.contains("JSON.GET") => {
-                    let reason = format!("type {kind} needs a DUMP that the target can restore");
-                    self.fail(db, &key.name, reason);
-                }
-                (Err(reason), _) => self.fail(db, &key.name, reason),
+            match prepared {
+                Ok(()) => jobs.push(job),
+                Err(reason) => self.fail(db, &key.name, reason),
             }
         }
         if jobs.is_empty() {

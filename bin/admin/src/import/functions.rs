@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use almandine_protocol::Value;
 use anyhow::{Context, Result, ensure};
 
-use super::reader::{Bytes, is_unknown_command};
+use super::reader::Bytes;
 use super::source::Shard;
-use crate::client::{ErrorReply, field};
+use crate::client::{ErrorReply, Wording, field};
 use crate::loader::Loader;
 use crate::output;
 
@@ -52,7 +52,7 @@ pub(super) fn read(shards: &[Shard]) -> Result<Libraries> {
                 }
             }
             Err(error) => match ErrorReply::of(&error) {
-                Some(reply) if is_unknown_command(reply) => {}
+                Some(reply) if Wording::UnknownCommand.matches(reply) => {}
                 Some(_) => output::line(format!("warning: functions are not copied: {error:#}")),
                 None => return Err(error),
             },

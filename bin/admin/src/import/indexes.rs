@@ -6,9 +6,8 @@ use almandine_storage::formats::rdb::search::synonym_commands;
 use anyhow::{Context, Result, ensure};
 
 use super::Flags;
-use super::reader::is_unknown_command;
 use super::source::Shard;
-use crate::client::{Connection, ErrorReply, field};
+use crate::client::{Connection, ErrorReply, Wording, field};
 use crate::loader::Loader;
 use crate::output;
 
@@ -134,7 +133,7 @@ fn phonetic_fields(source: &mut Connection, index: &[u8], info: &Value) -> Resul
             continue;
         };
         match ErrorReply::of(&error) {
-            Some(reply) if reply.contains("does not support phonetics") => {}
+            Some(reply) if Wording::NoPhonetics.matches(reply) => {}
             Some(reply) => output::line(format!(
                 "warning: field {} of {} is copied without PHONETIC, because the check for it failed: {reply}",
                 output::word(name),
@@ -159,7 +158,7 @@ fn synonyms(source: &mut Connection, index: &[u8]) -> Result<Vec<(Vec<u8>, Comma
     };
     match ErrorReply::of(&error) {
         // Such a server has no synonyms.
-        Some(reply) if is_unknown_command(reply) => {}
+        Some(reply) if Wording::UnknownCommand.matches(reply) => {}
         Some(reply) => output::line(format!(
             "warning: the synonyms of {} are not copied: {reply}",
             output::word(index)
@@ -227,7 +226,7 @@ fn index_names(source: &mut Connection) -> Vec<Vec<u8>> {
         .call(&["FT._LIST"])
         .and_then(|reply| words(&reply).context("unexpected reply to FT._LIST"));
     names.unwrap_or_else(|error| {
-        if !ErrorReply::of(&error).is_some_and(is_unknown_command) {
+        if !Wording::UnknownCommand.caused(&error) {
             output::line(format!("warning: search indexes are not copied: {error:#}"));
         }
         Vec::new()

@@ -7,6 +7,7 @@ use almandine_protocol::Value;
 use anyhow::Result;
 
 use super::content::{Content, Fetch, Kind, reads_expiries};
+use crate::client::Wording;
 use crate::loader::{Job, Loader};
 
 /// Keys are read in groups of about this size.
@@ -155,7 +156,9 @@ impl<S: Server> Reader<S> {
             };
             if let Some(known) = self.refused.get(request.command) {
                 reply.clone_from(known);
-            } else if is_unknown_command(&error) || is_denied_command(&error) {
+            } else if Wording::UnknownCommand.matches(&error)
+                || Wording::DeniedCommand.matches(&error)
+            {
                 self.refused.insert(request.command, reply.clone());
             } else if self.lacks_command(key, request, &error)? {
                 *reply = Value::Error(b"ERR unknown command".to_vec());
@@ -299,23 +302,6 @@ impl<S: Server> Reader<S> {
 
 pub(super) fn error_text(reply: &Value) -> Option<String> {
     reply.is_error().then(|| reply.text())?
-}
-
-pub(super) fn is_unknown_command(error: &str) -> bool {
-    let error = error.to_ascii_lowercase();
-    [
-        "err unknown command",
-        "err unsupported command",
-        "err command is not available",
-    ]
-    .iter()
-    .any(|start| error.starts_with(start))
-}
-
-fn is_denied_command(error: &str) -> bool {
-    error.starts_with("NOPERM")
-        && error.contains("permissions to run the")
-        && !error.contains("to access")
 }
 
 pub(super) fn string(reply: Value) -> Option<Bytes> {

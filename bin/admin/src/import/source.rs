@@ -85,9 +85,7 @@ impl SourceFlags {
         let chosen = &self.chosen()[..];
         let mut seed = connector.connect(&connector.seed)?;
         let info = match seed.fields(&["INFO"]) {
-            Err(error)
-                if ErrorReply::of(&error).is_some_and(|reply| reply.starts_with("NOAUTH")) =>
-            {
+            Err(error) if ErrorReply::code_of(&error) == Some("NOAUTH") => {
                 bail!(
                     "{} needs a password; set FROM_REDISCLI_AUTH or pass --from-password",
                     connector.seed
@@ -190,9 +188,7 @@ fn databases(
         candidates.sort_unstable();
         for db in candidates {
             match select(connection, db) {
-                Err(error)
-                    if ErrorReply::of(&error).is_some_and(|reply| reply.starts_with("ERR")) =>
-                {
+                Err(error) if ErrorReply::code_of(&error) == Some("ERR") => {
                     break;
                 }
                 selected => selected?,

@@ -8,7 +8,7 @@ use almandine_protocol::Value;
 use anyhow::{Context, Result, ensure};
 
 use super::Loader;
-use crate::client::{Connection, ErrorReply, Fields};
+use crate::client::{Connection, Fields, Wording};
 use crate::deployment::{Deployment, Node, Role};
 use crate::output;
 
@@ -110,9 +110,7 @@ fn save(connection: &mut Connection) -> Result<()> {
         // A snapshot that is already running may lack the last writes.
         let before = wait_for_save(connection)?.number("rdb_saves");
         if let Err(error) = connection.call(&["BGSAVE"]) {
-            if !ErrorReply::of(&error).is_some_and(|reply| {
-                reply.contains("in progress") || reply.contains("BGSAVE SCHEDULE")
-            }) {
+            if !Wording::SaveIsBusy.caused(&error) {
                 return Err(error);
             }
             thread::sleep(POLL_INTERVAL);

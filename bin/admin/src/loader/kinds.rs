@@ -162,9 +162,7 @@ pub(crate) fn change_kind(
         }
     };
     while let Err(error) = request(primary) {
-        if Instant::now() > deadline
-            || !ErrorReply::of(&error).is_some_and(|it| it.starts_with("TRYAGAIN"))
-        {
+        if Instant::now() > deadline || ErrorReply::code_of(&error) != Some("TRYAGAIN") {
             return Err(error.context(format!("cannot change the kind of database {db}")));
         }
         thread::sleep(POLL_INTERVAL);

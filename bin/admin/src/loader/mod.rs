@@ -22,7 +22,7 @@ pub(crate) use self::kinds::{KindFlags, Plan, SourceKinds, change_kind};
 pub(crate) use self::limits::Limits;
 use self::link::Link;
 pub(crate) use self::replayer::Replayer;
-use crate::client::{Address, Connection, Connector, ErrorReply, in_parallel};
+use crate::client::{Address, Connection, Connector, Wording, in_parallel};
 use crate::deployment::{Deployment, Node, Retry};
 
 /// [`Loader::write`] sends a batch once it has this many bytes.
@@ -190,11 +190,7 @@ impl Loader {
     pub(crate) fn add_library(&mut self, code: &[u8]) -> Result<()> {
         self.on_each_primary(|connection, _, _| {
             match connection.call(&[b"FUNCTION".as_slice(), b"LOAD", code]) {
-                Err(error)
-                    if !ErrorReply::of(&error).is_some_and(|it| it.contains("already exists")) =>
-                {
-                    Err(error)
-                }
+                Err(error) if !Wording::LibraryExists.caused(&error) => Err(error),
                 _ => Ok(()),
             }
         })

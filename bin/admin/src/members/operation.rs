@@ -202,8 +202,7 @@ impl Operation {
             match self.call(node, args) {
                 Err(error)
                     if began.elapsed() < RETRY_PERIOD
-                        && !ErrorReply::of(&error)
-                            .is_some_and(|reply| reply.starts_with("NOPERM")) =>
+                        && ErrorReply::code_of(&error) != Some("NOPERM") =>
                 {
                     thread::sleep(POLL_INTERVAL)
                 }

@@ -8,7 +8,7 @@ use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_protocol::{Value, write_request};
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::client::{Connection, Connector, ErrorReply};
+use crate::client::{Connection, Connector, Wording};
 use crate::deployment::{Deployment, Mode, Node};
 use crate::members::operation::{CommonFlags, Operation};
 use crate::{interrupt, output};
@@ -246,7 +246,7 @@ impl Transfer<'_> {
                 words.chain(batch.iter().map(Vec::as_slice)),
             )) {
                 Ok(_) => {}
-                Err(error) if ErrorReply::of(&error).is_some_and(|it| it.contains("BUSYKEY")) => {
+                Err(error) if Wording::TargetHasKey.caused(&error) => {
                     has_conflicts = true;
                 }
                 Err(error) => return Err(error),

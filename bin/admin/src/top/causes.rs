@@ -6,7 +6,7 @@ use almandine_protocol::Value;
 use anyhow::Result;
 
 use super::hot_keys::HotKey;
-use crate::client::{Connection, ErrorReply, Fields, field};
+use crate::client::{Connection, ErrorReply, Fields, Wording, field};
 use crate::output;
 
 #[derive(Debug, Clone)]
@@ -143,9 +143,9 @@ impl Causes {
             Ok(reply) => return Ok(Some(reply)),
             Err(error) => error,
         };
-        let reason = match ErrorReply::of(&error) {
-            Some(reply) if reply.starts_with("NOPERM") => "no permission",
-            Some(reply) if reply.starts_with("ERR unknown") => "no DIAGNOSE",
+        let reason = match ErrorReply::code_of(&error) {
+            Some("NOPERM") => "no permission",
+            _ if Wording::UnknownCommand.caused(&error) => "no DIAGNOSE",
             _ => return Err(error),
         };
         self.refused.insert(subcommand, reason);

@@ -1,5 +1,6 @@
 //! The fields of INFO replication about the other site.
 
+use almandine_cluster::site::{Mismatch, REFUSES_LINK, REUSED_ID};
 use almandine_cluster::topology::{MirrorState, SiteCause, SiteRole, Switch, SwitchStage};
 use almandine_health::SiteLink;
 use almandine_journal::replication::{LinkState, ReplicaState};
@@ -134,6 +135,19 @@ impl PeerInfo {
         })
     }
 
+    /// Names the problems that no retry solves, so that `almandine standby follow` need not know their texts.
+    fn problem_code(&self) -> Option<&'static str> {
+        let is_other_mode = |error: &str| error.contains(&Mismatch::Mode.to_string());
+        let is_rejection = |it: &str| it.starts_with(REFUSES_LINK) || it.contains(REUSED_ID);
+        if self.error.as_deref().is_some_and(is_other_mode) {
+            Some("other-mode")
+        } else if self.link_problem.as_deref().is_some_and(is_rejection) {
+            Some("link-rejected")
+        } else {
+            None
+        }
+    }
+
     fn fields(&self, out: &mut dyn Fields) {
         let switch_problem = match &self.switch.stage {
             SwitchStage::Aborted(reason) => Some(reason),
@@ -145,6 +159,7 @@ impl PeerInfo {
             ("site_peer_error", self.error.as_deref()),
             ("site_link", self.link.map(SiteLink::name)),
             ("site_link_problem", self.link_problem.as_deref()),
+            ("site_problem_code", self.problem_code()),
             ("site_switch", Some(self.switch.stage.name())),
             ("site_switch_problem", switch_problem.map(String::as_str)),
         ] {

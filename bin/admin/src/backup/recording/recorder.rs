@@ -177,8 +177,7 @@ impl Shared {
             let is_news = std::mem::replace(&mut was_reachable, result.is_ok());
             if let Err(error) = result {
                 // Open connections outlive a change of the password. Once they are gone, only a restart can help.
-                if self.is_in_gap.load(Relaxed)
-                    && ErrorReply::of(&error).is_some_and(|it| it.starts_with("WRONGPASS"))
+                if self.is_in_gap.load(Relaxed) && ErrorReply::code_of(&error) == Some("WRONGPASS")
                 {
                     return Err(error);
                 }

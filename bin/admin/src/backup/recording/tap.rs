@@ -36,9 +36,7 @@ impl Tap {
         let continuation = shared.buffer().continuation(position);
         if let Some(track) = continuation {
             match Tap::start(shared, address, track) {
-                Err(error)
-                    if ErrorReply::of(&error).is_some_and(|it| it.starts_with("NOOFFSET")) =>
-                {
+                Err(error) if ErrorReply::code_of(&error) == Some("NOOFFSET") => {
                     output::notice(format!(
                         "{address} no longer has the writes that the recording lacks."
                     ));

@@ -15,8 +15,8 @@ use anyhow::{Context, Result, ensure};
 
 pub(super) use self::plan::Choices;
 use self::plan::{Action, Repair, has_authority, objection, plan};
-use crate::client::{ErrorReply, field};
-use crate::deployment::{Deployment, Mode, Node, POLL_INTERVAL, Role, State};
+use crate::client::{ErrorReply, Wording, field};
+use crate::deployment::{Deployment, Mode, Node, POLL_INTERVAL, Retry, Role, State};
 use crate::members::operation::{CommonFlags, Operation};
 use crate::output::{self, count, list};
 
@@ -179,19 +179,17 @@ fn force(operation: &mut Operation, node: &Node) -> Result<Option<String>> {
             operation.wait_for(&format!("{node} to serve"), |it| Ok(!it.lacks_quorum()))?;
             return Ok(None);
         };
-        match ErrorReply::of(&error).filter(|it| !it.starts_with("NOPERM")) {
-            None => return Err(error),
-            // A node that may lack something names this command, or in earlier releases TAKEOVER.
-            Some(reply)
-                if reply.contains("almandine failover")
-                    || reply.contains("TAKEOVER")
-                    || began.elapsed() > FORCE_TIME =>
-            {
-                let reason = reply.split(';').next().unwrap_or(reply);
-                return Ok(Some(reason.to_owned()));
-            }
-            Some(_) => thread::sleep(POLL_INTERVAL),
+        let Some(reply) = ErrorReply::of(&error).filter(|_| !ErrorReply::is_denial(&error)) else {
+            return Err(error);
+        };
+        // A primary refuses like that of Redis until it has noticed the loss of its replica.
+        let may_pass = Retry::is_transient(reply) || Wording::FailoverOnPrimary.matches(reply);
+        if !may_pass || began.elapsed() > FORCE_TIME {
+            // The advice after the semicolon is to run this very subcommand.
+            let reason = reply.split(';').next().unwrap_or(reply);
+            return Ok(Some(reason.to_owned()));
         }
+        thread::sleep(POLL_INTERVAL);
     }
 }
 

@@ -2,8 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use almandine_cluster::site::Mismatch;
-use almandine_cluster::site::{REFUSES_LINK, REUSED_ID};
 use almandine_cluster::slot::SLOTS;
 use almandine_cluster::topology::{ExternalPrimary, Site};
 use anyhow::{Result, bail, ensure};
@@ -149,7 +147,7 @@ fn require_empty(deployment: &Deployment) -> Result<()> {
 
 /// Undoes a pairing whose source has never answered, so that a mistake does not leave the deployment read-only.
 fn wait_for_contact(operation: &mut Operation) -> Result<()> {
-    let (began, mut failure) = (Instant::now(), None);
+    let (began, mut failure, mut has_other_mode) = (Instant::now(), None, false);
     let mut progress = Progress::new(output::spinner("Waiting for the source to answer"));
     operation.poll("the source to answer", |deployment| {
         let is_late = began.elapsed() > CONTACT_TIME;
@@ -160,16 +158,17 @@ fn wait_for_contact(operation: &mut Operation) -> Result<()> {
         failure = site
             .peer_error()
             .map(|error| (site.epoch, error.to_owned()));
+        has_other_mode = site.has_other_mode();
         Ok(match &failure {
-            Some((_, error)) => is_late || is_other_kind(error),
+            Some(_) => is_late || has_other_mode,
             None => site.epoch > 0,
         })
     })?;
-    let advice = match &failure {
-        Some((_, error)) if is_other_kind(error) => {
+    let advice = match has_other_mode {
+        true => {
             "Start the nodes of this site with cluster-enabled if the source has it, and otherwise with replication-group"
         }
-        _ => {
+        false => {
             "Check --from, the network, and the standby-* parameters of the nodes. For Sentinels, add --sentinel"
         }
     };
@@ -183,10 +182,6 @@ fn wait_for_contact(operation: &mut Operation) -> Result<()> {
             bail!("cannot follow the source: {error}\n{advice}. The standby keeps trying.")
         }
     }
-}
-
-fn is_other_kind(error: &str) -> bool {
-    error.contains(&Mismatch::Mode.to_string())
 }
 
 fn wait_for_copy(operation: &mut Operation) -> Result<()> {
@@ -210,9 +205,9 @@ fn wait_for_copy(operation: &mut Operation) -> Result<()> {
         let idle = site
             .shards()
             .filter(|it| it.get("master_sync_in_progress") != Some("1"));
-        let mut problems = idle.filter_map(Node::site_link_problem);
-        refusal = problems
-            .find(|it| it.starts_with(REFUSES_LINK) || it.contains(REUSED_ID))
+        refusal = idle
+            .filter(|it| it.is_site_link_rejected())
+            .find_map(Node::site_link_problem)
             .map(str::to_owned);
         if refusal.is_none() {
             last_accepted = Instant::now();

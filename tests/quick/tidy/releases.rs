@@ -7,6 +7,10 @@ use super::{Source, assert_none, sources};
 /// The other files that may, and why.
 const ALLOWED: &[(&str, &str)] = &[
     (
+        "bin/admin/src/deployment/release.rs",
+        "refuses the nodes that are too old for the subcommands",
+    ),
+    (
         "cluster/src/primitives/version.rs",
         "defines the versions of a rolling upgrade",
     ),

@@ -1,4 +1,4 @@
-//! Refuses the nodes that are too old for this program.
+//! Refuses a node of a release before 0.10.0, and gives the upgrade step.
 
 use anyhow::{Result, ensure};
 

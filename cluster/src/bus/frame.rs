@@ -200,7 +200,7 @@ impl Body {
         match self {
             Body::Propose(request) => request.proposal.version(),
             Body::Raft(message) => crate::raft::message_version(message),
-            Body::Failover(message) => message.feature().version(),
+            Body::Failover(_) => ClusterVersion::BASE,
             Body::Merge(Merge::Offer { topology, .. }) => topology.version(),
             Body::SettingsDigest(_) | Body::Unsupported { .. } => Feature::Managed.version(),
             Body::SlotsTaken { .. } | Body::SlotsKept(_) => Feature::SlotClaims.version(),

@@ -264,9 +264,6 @@ impl Failover {
         {
             data.priority = DataState::UNVERIFIED;
         }
-        if self.would_block_earlier_release() {
-            data.is_complete = false;
-        }
         Some(data)
     }
 }
@@ -399,10 +396,7 @@ impl Failover {
         assert!(
             match shard.ack_mode {
                 AckMode::Durable => shard.in_sync.contains(&candidate),
-                AckMode::Async =>
-                    !shard.is_stale(candidate)
-                        || self.standings.runs_earlier_release(primary)
-                        || Bug::IgnoredStaleness.is_planted(),
+                AckMode::Async => !shard.is_stale(candidate) || Bug::IgnoredStaleness.is_planted(),
             },
             "only an in-sync replica is promoted, or in async mode one that is not stale"
         );
@@ -510,9 +504,6 @@ impl Failover {
         data: DataState,
         now: u64,
     ) -> bool {
-        if shard.ack_mode == AckMode::Async && self.standings.runs_earlier_release(shard.primary) {
-            return self.may_replace_earlier_release(shard, node, data, now);
-        }
         let is_complete = data.is_complete || Bug::IncompletePrimary.is_planted();
         let has_data = match (is_complete, shard.ack_mode) {
             (true, _) => {
@@ -528,27 +519,8 @@ impl Failover {
             && (shard.ack_mode == AckMode::Durable || !self.was_long_unlinked(node, shard.primary))
     }
 
-    /// Such a primary never lifts the mark of a stale replica. If it is back without its data, it also leaves the choice of
-    /// a successor to the Raft leader, and then even a stale replica is better.
-    fn may_replace_earlier_release(
-        &self,
-        shard: &Shard,
-        node: NodeId,
-        data: DataState,
-        now: u64,
-    ) -> bool {
-        let is_recent =
-            data.position.epoch == shard.epoch && !self.was_long_unlinked(node, shard.primary);
-        let id = self.local.shard_of_primary(shard.primary).into_iter();
-        let mut replicas = id.flat_map(|id| self.local.replicas(id));
-        let is_last_resort = (self.fresh_report(shard.primary, now))
-            .is_some_and(|it| !it.is_complete)
-            && replicas.all(|it| self.fresh_report(it, now).is_some());
-        data.is_complete && data.is_promotable() && (is_recent || is_last_resort)
-    }
-
     /// Returns whether this leader has seen the primary serve for longer than the validity limit since the replica's link
-    /// went down. This covers a primary that has not recorded it: one of an earlier release, or one that could not commit.
+    /// went down. This covers a primary that could not commit a record of that.
     fn was_long_unlinked(&self, replica: NodeId, primary: NodeId) -> bool {
         let linked_at = match replica == self.local.id() {
             true => self.linked_at,

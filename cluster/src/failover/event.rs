@@ -11,7 +11,6 @@ use crate::location::Location;
 use crate::provenance::{Lineage, LoadedSnapshot};
 use crate::refusal::Refusal;
 use crate::topology::Change;
-use crate::version::ClusterVersion;
 use crate::view::Verdict;
 
 /// An input of [`Failover`](super::Failover).
@@ -32,11 +31,6 @@ pub enum Event {
     /// A bus link to the node was established.
     LinkUp {
         node: NodeId,
-    },
-    /// The cluster version that the node has announced on its new link.
-    Version {
-        node: NodeId,
-        version: ClusterVersion,
     },
     /// The last bus link to the node has closed.
     LinkLost {

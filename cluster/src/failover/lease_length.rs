@@ -13,9 +13,6 @@
 //!    that change in its log, so its limit precedes the change, and every node that has the change has that limit.
 //!
 //! A primary that stops claiming releases its grants early, and then forgets them itself.
-//!
-//! The entry with the limit raises the cluster version, so a release that knows only [`LEASE_MS`] can neither join nor
-//! restart with that log.
 
 use super::detector::ALLOWANCE_MAX_MS;
 use super::{Failover, LEASE_MS, LocalView};
@@ -26,7 +23,7 @@ use crate::topology::Change;
 pub const LEASE_MAX_MS: u64 = LEASE_MS + ALLOWANCE_MAX_MS;
 /// The limit is a multiple of this, so that it takes few log entries.
 const LIMIT_STEP_MS: u64 = 250;
-/// Interval between proposals of a limit. The first one is refused while a member is down or runs an earlier release.
+/// Interval between proposals of a limit. The first one is refused while a member is down.
 const PROPOSAL_MS: u64 = 10_000;
 
 /// Returns how long a voter remembers a grant of this length. The extra 10% allows for clock drift.

@@ -9,7 +9,6 @@ use super::{
     StepDown, SwitchoverMessage,
 };
 use crate::id::{NodeId, ShardId};
-use crate::version::Feature;
 
 /// A sequence number that increases across restarts. Links may duplicate and reorder messages; the higher number is
 /// newer.
@@ -174,28 +173,6 @@ pub enum Message {
     Gossip(Gossip),
     Standing(#[serde(with = "crate::named_fields")] Standing),
     MoveHome(#[serde(with = "crate::named_fields")] MoveHome),
-}
-
-impl Message {
-    /// Returns the feature that the receiver must support.
-    pub fn feature(&self) -> Feature {
-        match self {
-            Message::Pong(pong) if pong.lease_ms.is_some() => Feature::Regions,
-            Message::MoveHome(_) => Feature::Regions,
-            Message::Ping(_)
-            | Message::Pong(_)
-            | Message::Fence(_)
-            | Message::Fenced(_)
-            | Message::Unfence(_)
-            | Message::Switchover(_)
-            | Message::Status(_)
-            | Message::StepDown(_) => Feature::Base,
-            Message::WriteQuorum(_) => Feature::WriteQuorums,
-            Message::Retain(_) => Feature::Retention,
-            Message::GossipRequest(_) | Message::Gossip(_) => Feature::Gossip,
-            Message::Standing(_) => Feature::Standing,
-        }
-    }
 }
 
 #[cfg(test)]

@@ -291,7 +291,6 @@ impl Failover {
             Event::ProcessReplaced { node } => self.detector.forget_reports(node),
             Event::DataChanged(data) => self.on_data_changed(Some(data), now),
             Event::Reloading => self.on_data_changed(None, now),
-            Event::Version { node, version } => self.standings.record_version(node, version),
             Event::SnapshotChanged(snapshot) => self.standings.set_snapshot(snapshot),
             Event::ReplicationProgress(progress) => self.on_progress(&progress, now.ms),
             Event::Observed(sample) => self.observe(sample, now.ms),

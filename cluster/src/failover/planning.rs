@@ -150,7 +150,7 @@ impl Failover {
             is_saving: self.is_healthy_replica(node)
                 && self.status_of(node, now.ms).has_keys_at_risk,
             starting_ms: starting.get(&node).map_or(0, |since| now.ms - since),
-            // Earlier releases do not report theirs.
+            // Only a primary that misses a replica reports its own.
             write_quorum: quorums.get(&node).copied().unwrap_or(own_quorum),
             is_promotable: self.reported_data(node).is_some_and(|data| data.is_fit()),
         })

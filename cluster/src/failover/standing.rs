@@ -5,7 +5,7 @@
 //! Raft log. A stopping primary tells every peer that runs. A replica that misses this has stopped too, and its own files
 //! say so at its next start.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +14,6 @@ use crate::id::NodeId;
 use crate::planted::Bug;
 use crate::provenance::LoadedSnapshot;
 use crate::topology::{CopiesUpdate, Role};
-use crate::version::{ClusterVersion, Feature};
 
 /// A peer's standing expires if no heartbeat repeats it for this long. It outlasts the report that it came with.
 const STANDING_MS: u64 = 500;
@@ -64,8 +63,6 @@ pub(super) struct Standings {
     peers: BTreeMap<NodeId, (Standing, u64)>,
     /// The primaries that have stopped cleanly and have not served since.
     stops: BTreeMap<NodeId, Stop>,
-    /// The peers whose release has no standings, and keeps no record of stale replicas.
-    earlier_releases: BTreeSet<NodeId>,
     /// Whether this process has replicated from a primary, or served as one.
     has_been_active: bool,
     snapshot: LoadedSnapshot,
@@ -83,17 +80,6 @@ impl Standings {
         if (self.stop_of(node)).is_some_and(|stop| stop.incarnation != incarnation) {
             self.stops.remove(&node);
         }
-    }
-
-    pub(super) fn record_version(&mut self, node: NodeId, version: ClusterVersion) {
-        match version.supports(Feature::Standing) {
-            true => self.earlier_releases.remove(&node),
-            false => self.earlier_releases.insert(node),
-        };
-    }
-
-    pub(super) fn runs_earlier_release(&self, node: NodeId) -> bool {
-        self.earlier_releases.contains(&node)
     }
 
     pub(super) fn record_activity(&mut self) {
@@ -114,8 +100,6 @@ impl Standings {
 
     fn remove_expired(&mut self, now: u64, local: &LocalView) {
         self.peers.retain(|_, (_, at)| now < *at + STANDING_MS);
-        self.earlier_releases
-            .retain(|&node| local.role(node).is_some());
         self.stops
             .retain(|&node, _| local.shard_of_primary(node).is_some());
     }
@@ -142,20 +126,6 @@ impl Failover {
     pub(super) fn knows_of_unfit_standby(&self) -> bool {
         let mut peers = self.standings.peers.values();
         self.health.has_unfit_standby || peers.any(|(it, _)| it.has_unfit_standby)
-    }
-
-    /// Whether this replica has restarted from its final snapshot outside the in-sync set, under a primary of an earlier
-    /// release. After a power loss, that primary would take a complete copy for data that is still in memory, and wait for
-    /// an operator. The replicas of that release report every snapshot as incomplete.
-    pub(super) fn would_block_earlier_release(&self) -> bool {
-        let shard = self.local.shard_and_primary();
-        let Some(shard) = shard.and_then(|(id, _)| self.local.shard(id)) else {
-            return false;
-        };
-        self.standings.runs_earlier_release(shard.primary)
-            && !shard.may_promote(self.local.id())
-            && !self.health.has_aof
-            && self.own_gap() == Some(Gap::Stopped)
     }
 
     fn own_gap(&self) -> Option<Gap> {

@@ -11,7 +11,7 @@ use crate::id::{NodeId, ShardId};
 use crate::planted::Bug;
 use crate::topology::{AckMode, Shard};
 
-/// The first heartbeats of a process can come without its standing, because the link's version is not known yet.
+/// The first heartbeats of a process can come without its standing, which is a separate message.
 const STANDING_DELAY_MS: u64 = 300;
 /// How long a primary leaves the promotion of a complete replica to the Raft leader.
 const LEADER_FIRST_MS: u64 = 1000;

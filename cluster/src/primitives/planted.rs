@@ -119,7 +119,6 @@ bugs! {
         UncheckedRestart,
         UnrecordedResync,
         LeakedPause,
-        UnreadableFrame,
         UnleasedEviction,
         ForgottenDatabase,
         ForgottenRestart,

@@ -343,10 +343,6 @@ impl World {
     fn arrive(&mut self, host: usize, frame: Frame) -> Result<(), String> {
         let version = self.hosts[host].version;
         if version < ClusterVersion::SUPPORTED && frame.body.version() > version {
-            // A real node's links withhold these messages, which the whole-node simulator checks.
-            if matches!(frame.body, Body::Failover(_)) {
-                return Ok(());
-            }
             return Err(format!("host {host} cannot decode {:?}", frame.body));
         }
         let source_ip = Some(PEER_IP);

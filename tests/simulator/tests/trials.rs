@@ -149,7 +149,6 @@ simulations! {
             ("ForgottenDatabase", "crash-points --only migration/aof/durable --points last", "must be Present"),
             ("EarlyAcknowledgement", "crash-points --only quarantine/aof/durable --points last", "must be Present"),
             ("IgnoredReceipt", "crash-points --only endpoint-requests/none --points forwarded", "not linearizable"),
-            ("UnreadableFrame", "crash-points --only rolling-cluster/aof/durable --points last", "frame needs cluster version"),
             ("LeakedPause", "crash-points --only switchover/aof/async", "acknowledge the last write"),
             ("UnleasedEviction", "crash-points --only leaseless-eviction/none/async --points last", "without a lease has evicted"),
             ("UnheldStream", "crash-points --only site-loss-cut-target/cluster/durable --points last", "the promotion has lost"),

@@ -4,7 +4,7 @@
 //! polls one voter for the entries that have changed, so its traffic does not grow with the cluster. Gossip is only
 //! shown to clients; no verdict or failover depends on it.
 //!
-//! If no voter replies, as when all run an earlier release, a learner in a small cluster monitors every member itself.
+//! If no voter replies, a learner in a small cluster monitors every member itself.
 //! In a large cluster it knows only which members have failed, and offers no replica of another shard.
 
 use std::collections::BTreeMap;

@@ -33,8 +33,8 @@ use crate::view::{Peer, Verdict};
 const FLOOR_MS: u64 = 400;
 /// Minimum adaptive timeout in a large cluster.
 const LARGE_FLOOR_MS: u64 = 1000;
-/// In a large cluster, the interval of those pings that renew no lease. It stays below [`FLOOR_MS`], after which peers
-/// that run an earlier release suspect a node.
+/// In a large cluster, the interval of those pings that renew no lease. It stays below [`FLOOR_MS`], after which a peer
+/// that does not count the cluster as large suspects a node.
 const SLOW_PING_MS: u64 = 280;
 /// How long a ping to a lagging peer waits for the previous pong. Stays below [`LARGE_FLOOR_MS`].
 const BACKOFF_MS: u64 = 550;

@@ -56,9 +56,9 @@ fn follow_replica(world: &mut World, timeout_ms: u64) {
     await_shown(world, replica, (true, true), timeout_ms);
 }
 
-fn downgrade(world: &mut World, voters: std::ops::Range<usize>) {
+fn silence(world: &mut World, voters: std::ops::Range<usize>) {
     for voter in voters {
-        world.hosts[voter].predates_gossip = true;
+        world.hosts[voter].ignores_gossip = true;
     }
 }
 
@@ -69,9 +69,9 @@ fn every_node_offers_a_replica_only_while_it_has_data() {
 }
 
 #[test]
-fn one_upgraded_voter_informs_all_learners() {
+fn one_voter_informs_all_learners() {
     let mut world = healthy_cluster(&[2; 10], 0);
-    downgrade(&mut world, 1..5);
+    silence(&mut world, 1..5);
     world.run(world.now + 15_000);
     follow_replica(&mut world, 2_500);
 }
@@ -79,7 +79,7 @@ fn one_upgraded_voter_informs_all_learners() {
 #[test]
 fn learners_of_a_small_cluster_do_without_gossip() {
     let mut world = healthy_cluster(&[2; 5], 0);
-    downgrade(&mut world, 0..5);
+    silence(&mut world, 0..5);
     world.run(world.now + 3_000);
     follow_replica(&mut world, 1_000);
 }
@@ -87,7 +87,7 @@ fn learners_of_a_small_cluster_do_without_gossip() {
 #[test]
 fn learners_of_a_large_cluster_without_gossip_offer_no_unknown_replica() {
     let mut world = healthy_cluster(&[2; 10], 0);
-    downgrade(&mut world, 0..5);
+    silence(&mut world, 0..5);
     world.run(world.now + 12_000);
     assert_eq!(shown(&world, 10, 19), (false, true));
     world.kill(19);

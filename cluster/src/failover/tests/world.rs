@@ -32,8 +32,8 @@ pub(super) struct Host {
     pub(super) verdicts: BTreeMap<NodeId, Verdict>,
     /// The zones that voters have passed on.
     pub(super) zones: BTreeMap<NodeId, String>,
-    /// Whether the host runs a release that is sent no requests for gossip.
-    pub(super) predates_gossip: bool,
+    /// Whether requests for gossip to the host are lost.
+    pub(super) ignores_gossip: bool,
     pub(super) data: DataState,
     /// A client waits for its CLUSTER FAILOVER.
     pub(super) has_failover_request: bool,
@@ -182,7 +182,7 @@ impl World {
             voter_sets: self.voter_sets.clone(),
             verdicts: BTreeMap::new(),
             zones: BTreeMap::new(),
-            predates_gossip: false,
+            ignores_gossip: false,
             data,
             has_failover_request: false,
             outcome: None,
@@ -352,7 +352,7 @@ impl World {
         if !self.can_send(from, to) || !self.hosts[to].is_alive {
             return;
         }
-        if self.hosts[to].predates_gossip && matches!(message, Message::GossipRequest(_)) {
+        if self.hosts[to].ignores_gossip && matches!(message, Message::GossipRequest(_)) {
             return;
         }
         let delay = 1 + self.rng.below(self.delay_max);

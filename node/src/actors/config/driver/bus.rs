@@ -113,7 +113,6 @@ impl ClusterDriver {
             status.peer_versions.retain(|&peer, _| self.is_known(peer));
             status.peer_versions.insert(node, version);
         });
-        self.detect(failover::Event::Version { node, version });
         self.handle(Event::Version { node, version });
         let source_ip = connection.remote;
         self.handle(Event::LinkUp { node, source_ip });

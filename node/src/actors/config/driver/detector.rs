@@ -8,7 +8,6 @@ use almandine_cluster::id::NodeId;
 use almandine_cluster::machine;
 use almandine_cluster::planted::Bug;
 use almandine_cluster::topology::Applied;
-use almandine_cluster::version::Feature;
 use almandine_engine::cluster::change::Force;
 use almandine_engine::node::effects::Effect as EngineEffect;
 use almandine_resources::moment::steady_ms;
@@ -49,10 +48,6 @@ impl ClusterDriver {
             self.publish();
         }
         match effect {
-            Effect::Send { to, message }
-                if message.feature() != Feature::Base
-                    && !self.links.supports(to, message.feature())
-                    && !Bug::UnreadableFrame.is_planted() => {}
             Effect::Zones(zones) => self.record_gossiped_zones(zones),
             Effect::Reply { client, outcome } => {
                 let outcome = outcome.map(|()| Applied::Done);

@@ -4,7 +4,7 @@
 //! [`Provenance`] in the metadata store and reports it in heartbeats, as the epoch of its [`Position`]. The record
 //! names a replication ID, which ties it to the data files: a node that starts from other files does not inherit it.
 
-use crate::failover::{DataState, Position};
+use crate::failover::{DataState, Position, Priority};
 use crate::id::NodeId;
 use crate::planted::Bug;
 pub use crate::provenance::{Lineage, LoadedSnapshot, Provenance};
@@ -51,8 +51,7 @@ pub struct Observation<'a> {
     pub activity: Activity,
     pub history: &'a History,
     pub offset: u64,
-    /// `replica-priority`; 0 prevents promotion.
-    pub priority: u32,
+    pub priority: Priority,
 }
 
 /// Tracks a node's provenance and derives what it reports in heartbeats.
@@ -149,7 +148,11 @@ impl Dataset {
             is_linked: observed.activity == Activity::Replicating,
             is_complete: observed.contents == Contents::Complete
                 && (is_valid || Bug::UnsyncedSuccessor.is_planted()),
-            priority: if is_candidate { observed.priority } else { 0 },
+            priority: if is_candidate {
+                observed.priority
+            } else {
+                Priority::Never
+            },
         };
         (state, changed)
     }
@@ -299,7 +302,7 @@ mod tests {
             activity,
             history: &History::new(Id::new(id)),
             offset: 500,
-            priority: 100,
+            priority: Priority::Fit(100),
         };
         dataset.observe(node(1), topology, observed).0
     }
@@ -354,10 +357,13 @@ mod tests {
             activity: Activity::Replicating,
             history: &History::new(Id::new(1)),
             offset: 500,
-            priority: 100,
+            priority: Priority::Fit(100),
         };
         let (state, lineage) = synced(&topology).observe(node(1), &topology, observed);
-        assert_eq!((state.is_complete, state.priority), (false, 0));
+        assert_eq!(
+            (state.is_complete, state.priority),
+            (false, Priority::Never)
+        );
         assert_eq!(lineage, None);
     }
 

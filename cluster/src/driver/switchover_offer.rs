@@ -1,5 +1,5 @@
 //! FAILOVER in a replication group: the primary picks a replica and offers it the role. That replica then runs the
-//! switchover itself (`failover/switchover.rs`).
+//! switchover itself (`failover/replica/switchover.rs`).
 //!
 //! ```text
 //!   primary ── Offered, every 200 ms ──▶ replica

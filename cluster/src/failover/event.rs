@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Authority, DataState, FailoverRecord, HealthSample, LogView, Message, Position,
+    Authority, DataState, FailoverRecord, Impairment, LogView, Message, Position,
     ReplicationProgress, SeqNo, Settings, ShutdownOutcome, Step,
 };
 use crate::id::{NodeId, ShardId};
@@ -96,6 +96,30 @@ pub enum Event {
         attempt: SeqNo,
         position: Position,
     },
+}
+
+/// The health of the node's command threads, disk and replication, sampled on every tick.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct HealthSample {
+    /// An impairment that the node can detect locally.
+    pub impairment: Option<Impairment>,
+    /// Whether a replica is syncing or has recently acknowledged the stream.
+    pub has_replica_contact: bool,
+    /// A counter that changes with every write.
+    pub writes: u64,
+    /// Whether the node has keys that clients can list.
+    pub holds_keys: bool,
+    /// Whether the node persists only by snapshots and has yet to save keys that it received from another node.
+    pub lacks_snapshot: bool,
+    pub has_aof: bool,
+    /// Whether the node has neither an AOF nor save points.
+    pub is_diskless: bool,
+    /// Whether the node's previous process stopped cleanly, with all of its data in its files.
+    pub follows_clean_stop: bool,
+    /// Whether the node is a replica with a defect that would lose data or fail requests after its promotion.
+    pub is_harmful: bool,
+    /// Whether the node is a primary whose shard at the standby could not take over.
+    pub has_unfit_standby: bool,
 }
 
 /// An output of [`Failover`](super::Failover); effects are applied in order.

@@ -1,7 +1,7 @@
 //! Sends pings, and dispatches the messages of peers.
 
 use super::detector::PingKind;
-use super::{Failover, Message, Now, Ping, Pong, Report};
+use super::{Failover, Message, Now, Ping, Pong, Standing, Status};
 use crate::id::NodeId;
 
 impl Failover {
@@ -13,19 +13,15 @@ impl Failover {
         self.local.start_cycle();
         let seq = self.local.seq();
         self.pinged_at = now.ms;
-        self.measure_round_trips(seq.number, now.ms);
-        let claim = self.lease.claim(&self.local, &self.history);
-        let claimed = claim.as_ref().map(|claim| claim.shard);
-        self.grants.release(self.local.id(), claimed);
-        self.lease.record_cycle(now.ms, &self.local);
-        if let Some(claim) = claim.clone()
-            && let Some(granted_ms) = self.grant_or_queue(self.local.id(), seq, claim, now.ms)
-        {
-            self.lease
-                .record_grant(self.local.id(), seq.number, granted_ms);
+        self.detector
+            .time_cycle(seq.number, now.ms, &mut self.local);
+        let claim = self.primary.start_cycle(now.ms, &self.local, &self.history);
+        let (myself, cx) = (self.local.id(), context!(self, now.ms));
+        if let Some(granted_ms) = self.voter.on_claim(myself, seq, claim.clone(), &cx) {
+            self.primary.record_grant(myself, seq.number, granted_ms);
         }
         let ping = Ping {
-            report: self.report(),
+            report: cx.report(),
             claim,
         };
         let backs_off = kind == PingKind::Periodic
@@ -35,59 +31,52 @@ impl Failover {
             if backs_off && !self.detector.try_ping(to, seq.number, now.ms) {
                 continue;
             }
-            self.send_heartbeat(to, Message::Ping(ping.clone()));
+            self.send_heartbeat(to, Message::Ping(ping.clone()), now);
         }
     }
 
-    fn measure_round_trips(&mut self, cycle: u64, now: u64) {
-        if !self.local.has_regions() {
-            return;
+    fn send_heartbeat(&mut self, to: NodeId, message: Message, now: Now) {
+        let (myself, cx) = (self.local.id(), context!(self, now.ms));
+        let (status, standing) = (cx.status_of(myself), cx.standing_of(myself));
+        if status != Status::default() {
+            self.local.send(to, Message::Status(status));
         }
-        self.detector.time_cycle(cycle, now);
-        let allowance_ms = self.detector.longest_allowance_ms();
-        if allowance_ms != self.allowance_ms {
-            self.allowance_ms = allowance_ms;
-            self.local.emit(super::Effect::Allowance(allowance_ms));
+        if standing != Standing::default() {
+            self.local.send(to, Message::Standing(standing));
         }
-    }
-
-    pub(super) fn report(&self) -> Report {
-        let suspects = match self.local.is_voter(self.local.id()) {
-            true => self.detector.suspects(),
-            false => Vec::new(),
-        };
-        Report {
-            seq: self.local.seq(),
-            data: self.reported_data(self.local.id()),
-            suspects,
-        }
+        self.local.send(to, message);
     }
 
     pub(super) fn receive(&mut self, from: NodeId, message: Message, now: Now) {
         if from == self.local.id() {
             return;
         }
+        let (local, ms) = (&mut self.local, now.ms);
         match message {
             Message::Ping(ping) => self.on_ping(from, ping, now),
             Message::Pong(pong) => self.on_pong(from, pong, now),
-            Message::Fence(fence) => self.fences.on_fence(from, fence, now.ms, &self.local),
-            Message::Fenced(fenced) => self.on_fenced(from, fenced, now.ms),
-            Message::Unfence(fence) => self.fences.on_unfence(from, fence),
-            Message::Status(status) => self.monitor.record_status(from, status, now.ms),
-            Message::Standing(standing) => self.standings.record(from, standing, now.ms),
-            Message::WriteQuorum(nodes) => self.planning.set_write_quorum(from, nodes),
-            Message::Retain(revision) => {
-                if self.local.is_in_every_quorum() {
-                    self.local.emit(super::Effect::Retained(from, revision));
-                }
-                self.in_sync
-                    .on_retention_promised(from, revision, &self.local)
+            Message::Fence(fence) => self.voter.on_fence(from, fence, ms, local),
+            Message::Fenced(fenced) => self.leader.on_fenced(from, fenced, ms),
+            Message::Unfence(fence) => self.voter.on_unfence(from, fence),
+            Message::Status(status) => self.standings.record_status(from, status, ms),
+            Message::Standing(standing) => self.standings.record(from, standing, ms),
+            Message::WriteQuorum(nodes) => self.leader.set_write_quorum(from, nodes),
+            Message::Retain(revision) => self.primary.on_retention_promised(from, revision, local),
+            Message::GossipRequest(since) => {
+                self.detector.on_gossip_request(from, since, ms, local)
             }
-            Message::GossipRequest(since) => self.on_gossip_request(from, since, now.ms),
-            Message::Gossip(gossip) => self.on_gossip(from, gossip, now),
-            Message::MoveHome(request) => self.on_move_home(from, request, now.ms),
-            Message::StepDown(request) => self.accept_step_down(from, request, now.ms),
-            Message::Switchover(switchover) => self.on_switchover_message(from, switchover, now.ms),
+            Message::Gossip(gossip) => self.detector.on_gossip(from, gossip, now, local),
+            Message::MoveHome(it) => self.replica.on_move_home(from, it, &mut context!(self, ms)),
+            Message::StepDown(it) => {
+                self.replica
+                    .accept_step_down(from, it, &mut context!(self, ms))
+            }
+            Message::Switchover(it) => {
+                // Each side ignores the messages for the other.
+                self.primary.on_switchover_message(from, it, ms, local);
+                self.replica
+                    .on_switchover_message(from, it, &mut context!(self, ms));
+            }
         }
     }
 
@@ -98,20 +87,28 @@ impl Failover {
             self.history
                 .record(claim.shard, last_failover, &mut self.local);
         }
-        self.needs_failover_check |= self.decisions.has_active_failover();
+        self.leader.on_heartbeat();
         let seq = ping.report.seq;
         let is_latest = self.detector.record_ping(from, ping.report, now.ms);
         let is_claiming = is_latest && ping.claim.is_some();
         let granted_ms = if is_latest {
-            self.on_claim(from, seq, ping.claim, now.ms)
+            let is_primary = self.local.shard_of_primary(from).is_some();
+            self.detector
+                .record_claim(from, is_primary, is_claiming, now.ms);
+            self.voter
+                .on_claim(from, seq, ping.claim, &context!(self, now.ms))
         } else {
             None
         };
         if is_claiming && self.detector.has_resumed(from) {
             self.standings.record_resumption(from, seq.incarnation);
         }
-        let pong = Pong::new(seq, granted_ms, self.report());
-        self.send_heartbeat(from, Message::Pong(pong));
+        let pong = Pong {
+            ping_seq: seq,
+            granted_ms,
+            report: context!(self, now.ms).report(),
+        };
+        self.send_heartbeat(from, Message::Pong(pong), now);
     }
 
     fn on_pong(&mut self, from: NodeId, pong: Pong, now: Now) {
@@ -119,11 +116,11 @@ impl Failover {
         if pong.ping_seq.incarnation != seq.incarnation || pong.ping_seq > seq {
             return;
         }
-        self.needs_failover_check |= self.decisions.has_active_failover();
-        let (cycle, granted_ms) = (pong.ping_seq.number, pong.granted_ms());
+        self.leader.on_heartbeat();
+        let (cycle, granted_ms) = (pong.ping_seq.number, pong.granted_ms);
         self.detector.record_pong(from, cycle, pong.report, now);
         if let Some(granted_ms) = granted_ms {
-            self.lease.record_grant(from, cycle, granted_ms);
+            self.primary.record_grant(from, cycle, granted_ms);
         }
     }
 }

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use super::locations::Locations;
-use super::{DataState, Effect, LogView, Message, SeqNo, Settings, ShardSize, Stage, Step};
+use super::{
+    DataState, Effect, HealthSample, LEASE_MS, LogView, Message, SeqNo, Settings, ShardSize, Stage,
+    Step,
+};
 use crate::id::{NodeId, ShardId};
 use crate::topology::{AckMode, Change, Role, Shard, Topology};
 
@@ -17,12 +20,19 @@ pub(super) struct LocalView {
     data: Option<DataState>,
     /// Sequence number of the last ping cycle.
     seq: SeqNo,
+    health: HealthSample,
+    started_at: u64,
+    ticked_at: u64,
+    /// When the replication link was last up; initially the start time.
+    linked_at: u64,
+    /// When this node was last loading its files.
+    loading_at: u64,
     pub(super) locations: Locations,
     effects: Vec<Effect>,
 }
 
 impl LocalView {
-    pub(super) fn new(myself: NodeId, incarnation: u64, settings: Settings) -> LocalView {
+    pub(super) fn new(myself: NodeId, incarnation: u64, settings: Settings, now: u64) -> LocalView {
         LocalView {
             myself,
             settings,
@@ -32,6 +42,11 @@ impl LocalView {
                 incarnation,
                 number: 0,
             },
+            health: HealthSample::default(),
+            started_at: now,
+            ticked_at: now,
+            linked_at: now,
+            loading_at: now,
             locations: Locations::default(),
             effects: Vec::new(),
         }
@@ -63,6 +78,41 @@ impl LocalView {
 
     pub(super) fn set_data(&mut self, data: Option<DataState>) {
         self.data = data;
+    }
+
+    pub(super) fn health(&self) -> &HealthSample {
+        &self.health
+    }
+
+    pub(super) fn set_health(&mut self, health: HealthSample) {
+        self.health = health;
+    }
+
+    /// Returns the time since the previous tick.
+    pub(super) fn tick(&mut self, now: u64) -> u64 {
+        if self.is_linked() {
+            self.linked_at = now;
+        }
+        if self.data.is_none() {
+            self.loading_at = now;
+        }
+        now.saturating_sub(std::mem::replace(&mut self.ticked_at, now))
+    }
+
+    pub(super) fn started_at(&self) -> u64 {
+        self.started_at
+    }
+
+    pub(super) fn ticked_at(&self) -> u64 {
+        self.ticked_at
+    }
+
+    pub(super) fn linked_at(&self) -> u64 {
+        self.linked_at
+    }
+
+    pub(super) fn loading_at(&self) -> u64 {
+        self.loading_at
     }
 
     pub(super) fn seq(&self) -> SeqNo {
@@ -234,7 +284,7 @@ impl LocalView {
         shard.is_some_and(|shard| shard.ack_mode == AckMode::Durable)
     }
 
-    /// The size that `replacement.rs` maintains. CLUSTER LAYOUT overrides the parameters, and leaves that job to
+    /// The size that `leader/replacement.rs` maintains. CLUSTER LAYOUT overrides the parameters, and leaves that job to
     /// `crate::planner`.
     pub(super) fn shard_size(&self) -> ShardSize {
         match self.log().and_then(|view| view.topology.goal()) {
@@ -257,5 +307,11 @@ impl LocalView {
                 && !self.holds_data(id)
                 && self.replicas(id).next().is_none()
         })
+    }
+
+    /// Returns the longest grant that this node may give.
+    pub(super) fn lease_limit_ms(&self) -> u64 {
+        let recorded = self.topology().and_then(|it| it.lease_limit_ms());
+        recorded.unwrap_or(LEASE_MS)
     }
 }

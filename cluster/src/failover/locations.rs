@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Failover, LocalView};
+use super::{Detector, LocalView};
 use crate::id::NodeId;
 use crate::location::Location;
-use crate::view::Verdict;
 
 #[derive(Debug, Default)]
 pub(super) struct Locations {
@@ -59,60 +58,44 @@ impl LocalView {
         let is_neighbour = self.are_neighbours(primary, successor);
         (!is_neighbour, !self.is_at_home(successor))
     }
-}
 
-impl Failover {
     pub(super) fn set_location(&mut self, node: NodeId, location: Location) {
-        let locations = &mut self.local.locations;
+        let locations = &mut self.locations;
         if locations.of_nodes.get(&node) != Some(&location) {
             locations.of_nodes.insert(node, location);
             locations.update_summary();
         }
     }
 
-    /// Whether all members in the node's region have failed. That is an outage, after which they are expected back.
-    pub(super) fn is_in_lost_region(&self, node: NodeId) -> bool {
-        let Some(topology) = self
-            .local
-            .topology()
-            .filter(|_| !self.local.region(node).is_empty())
-        else {
-            return false;
-        };
-        let members = topology.members().keys().copied();
-        let mut neighbours = members.filter(|&it| self.local.are_neighbours(it, node));
-        neighbours.all(|it| self.detector.verdict(it) == Verdict::Failed)
-    }
-
     /// Forgets the nodes that are neither members nor about to join.
-    pub(super) fn prune_locations(&mut self) {
-        let Some(topology) = self.local.topology().cloned() else {
+    pub(super) fn prune_locations(&mut self, detector: &Detector) {
+        let Some(topology) = self.topology().cloned() else {
             return;
         };
-        let (locations, detector) = (&mut self.local.locations, &self.detector);
+        let locations = &mut self.locations;
         let is_known = |node| topology.member(node).is_some() || detector.has_link(node);
         locations.of_nodes.retain(|&node, _| is_known(node));
         locations.update_summary();
     }
 
-    pub(super) fn configure_home_region(&mut self, region: String) {
-        let earlier = self.local.locations.configured_home.replace(region);
-        self.update_home_region(earlier.is_some());
+    /// Returns whether this changes a home region that the node already knew.
+    pub(super) fn configure_home_region(&mut self, region: String) -> bool {
+        let earlier = self.locations.configured_home.replace(region);
+        self.update_home_region() && earlier.is_some()
     }
 
-    /// `is_order` is false while the node only learns what the setting already was.
+    /// Returns whether the home region in effect has changed.
     ///
     /// A cluster-wide value is read from the log itself. The parameter follows it only once the command thread has run,
     /// and until then has the value of the flag.
-    pub(super) fn update_home_region(&mut self, is_order: bool) {
-        let stored = self.local.topology().and_then(|it| it.home_region());
-        let configured = self.local.locations.configured_home.as_deref();
+    pub(super) fn update_home_region(&mut self) -> bool {
+        let stored = self.topology().and_then(|it| it.home_region());
+        let configured = self.locations.configured_home.as_deref();
         let home = stored.or(configured).unwrap_or_default();
-        if home != self.local.locations.home {
-            self.local.locations.home = home.to_owned();
-            if is_order {
-                self.home.order_move();
-            }
+        let has_changed = home != self.locations.home;
+        if has_changed {
+            self.locations.home = home.to_owned();
         }
+        has_changed
     }
 }

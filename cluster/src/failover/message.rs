@@ -4,10 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    FailoverRecord, Fence, Fenced, Gossip, Impairment, LEASE_MAX_MS, LEASE_MS, MoveHome, Standing,
-    StepDown, SwitchoverMessage,
-};
+use super::{FailoverRecord, Gossip, LocalView, Stage, Standing};
 use crate::id::{NodeId, ShardId};
 
 /// A sequence number that increases across restarts. Links may duplicate and reorder messages; the higher number is
@@ -36,43 +33,49 @@ pub struct DataState {
     /// Whether it has all data up to its position. False before its first sync with the shard's primary, during a full
     /// resync, and after a restart that lost acknowledged data.
     pub is_complete: bool,
-    /// `replica-priority`: lower is preferred, and 0 prevents promotion. Also 0 with `cluster-replica-no-failover`.
-    pub priority: u32,
+    pub priority: Priority,
 }
 
 impl DataState {
-    /// Reported instead of the priority while a restarted replica has not compared its offset with another member's, and
-    /// while a replica shuts down.
-    /// Earlier releases cannot decode an additional field, and treat this value as the least preferred priority.
-    pub(super) const UNVERIFIED: u32 = u32::MAX;
-
-    /// Added to the priority of a node that would serve badly, so that every release ranks it after the fit ones.
-    const UNFIT: u32 = 1 << 31;
-
-    /// Returns the priority that such a node reports.
-    pub fn unfit_priority(priority: u32) -> u32 {
-        match priority {
-            0 => 0,
-            _ => (priority | DataState::UNFIT).min(DataState::UNVERIFIED - 1),
-        }
-    }
-
     /// Whether a planned change may promote the node.
     pub(super) fn is_fit(self) -> bool {
-        self.is_promotable() && self.priority & DataState::UNFIT == 0
-    }
-
-    /// Returns the node's `replica-priority`, or 0 if it must not be promoted.
-    pub(super) fn configured_priority(self) -> u32 {
-        match self.is_promotable() {
-            true => self.priority & !DataState::UNFIT,
-            false => 0,
-        }
+        matches!(self.priority, Priority::Fit(_))
     }
 
     /// Whether the node allows its automatic promotion.
     pub(super) fn is_promotable(self) -> bool {
-        !matches!(self.priority, 0 | DataState::UNVERIFIED)
+        matches!(self.priority, Priority::Fit(_) | Priority::Unfit(_))
+    }
+}
+
+/// A node's preference for its own promotion. Among the promotable nodes, the lowest is preferred.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Priority {
+    /// It must not be promoted, as with `replica-priority 0` or `cluster-replica-no-failover`.
+    Never,
+    /// Its `replica-priority`.
+    Fit(u32),
+    /// The `replica-priority` of a node that would serve badly.
+    Unfit(u32),
+    /// It is a replica that has restarted and has not compared its offset with another member's, or that shuts down.
+    Unverified,
+}
+
+impl Priority {
+    pub fn new(replica_priority: u32, is_fit: bool) -> Priority {
+        match replica_priority {
+            0 => Priority::Never,
+            _ if is_fit => Priority::Fit(replica_priority),
+            _ => Priority::Unfit(replica_priority),
+        }
+    }
+
+    /// Returns the node's `replica-priority`, or 0 if it must not be promoted.
+    pub(super) fn configured(self) -> u32 {
+        match self {
+            Priority::Fit(priority) | Priority::Unfit(priority) => priority,
+            Priority::Never | Priority::Unverified => 0,
+        }
     }
 }
 
@@ -105,51 +108,29 @@ pub struct Ping {
 }
 
 /// The reply to every ping.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pong {
     /// The sequence number of the ping.
     pub ping_seq: SeqNo,
-    /// The claim was granted.
-    pub is_lease_granted: bool,
+    /// The length of the grant, if the claim was granted.
+    pub granted_ms: Option<u64>,
     pub report: Report,
-    /// The length of the grant, unless it is [`LEASE_MS`]. Earlier releases cannot decode it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lease_ms: Option<u64>,
 }
 
-impl Pong {
-    /// `granted_ms` is the length of the grant, if there is one.
-    pub(super) fn new(ping_seq: SeqNo, granted_ms: Option<u64>, report: Report) -> Pong {
-        Pong {
-            ping_seq,
-            is_lease_granted: granted_ms.is_some(),
-            report,
-            lease_ms: granted_ms.filter(|&it| it != LEASE_MS),
-        }
-    }
-
-    pub(super) fn granted_ms(&self) -> Option<u64> {
-        let length_ms = self.lease_ms.unwrap_or(LEASE_MS).min(LEASE_MAX_MS);
-        self.is_lease_granted.then_some(length_ms)
-    }
-}
-
-/// The sender's health, sent before each heartbeat unless it is the default. It is separate from [`Report`] because
-/// earlier releases cannot decode new fields there.
+/// The sender's health, sent before each heartbeat unless it is the default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Status {
     pub impairment: Option<Impairment>,
     /// The sender is a primary without slots or replicas, and may replace a dead member.
     pub is_spare: bool,
     /// A step of the planner could lose keys of the sender: it is a primary with keys but no slots, or a replica that has
-    /// yet to save its keys. Set only while CLUSTER LAYOUT manages the cluster. Omitted when false, because earlier
-    /// releases cannot decode it.
+    /// yet to save its keys. Set only while CLUSTER LAYOUT manages the cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_keys_at_risk: bool,
 }
 
 /// A message of the failover protocol.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Message {
     Ping(Ping),
     Pong(Pong),
@@ -158,9 +139,7 @@ pub enum Message {
     /// The voter's grant has expired, and it promises not to renew it for a while.
     Fenced(Fenced),
     /// The Raft leader releases the voter from that promise.
-    #[serde(rename = "Spare")]
     Unfence(Fence),
-    #[serde(rename = "HandOver")]
     Switchover(SwitchoverMessage),
     Status(Status),
     StepDown(StepDown),
@@ -171,8 +150,111 @@ pub enum Message {
     /// A learner requests the changes of a voter's table after this revision, or all of it.
     GossipRequest(Option<SeqNo>),
     Gossip(Gossip),
-    Standing(#[serde(with = "crate::named_fields")] Standing),
-    MoveHome(#[serde(with = "crate::named_fields")] MoveHome),
+    Standing(Standing),
+    MoveHome(MoveHome),
+}
+
+/// The Raft leader's request to stop renewing a primary's lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Fence {
+    pub primary: NodeId,
+    /// The shard epoch that the promotion will expect.
+    pub epoch: u64,
+    /// The leader's fencing attempt; increases monotonically.
+    pub attempt: SeqNo,
+}
+
+/// A voter's promise not to renew the lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fenced {
+    pub fence: Fence,
+    /// Time since the voter last received a report from the primary.
+    pub silence_ms: u64,
+}
+
+/// A message of the switchover protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SwitchoverMessage {
+    /// The replica requests a write pause. `offer` is set if it responds to the primary's offer.
+    Requested {
+        attempt: SeqNo,
+        epoch: u64,
+        offer: Option<SeqNo>,
+    },
+    /// The primary refuses the request.
+    Declined { attempt: SeqNo },
+    /// The primary has paused writes at this position.
+    Paused { attempt: SeqNo, position: Position },
+    /// The replica has given up, so the primary may resume writes.
+    Cancelled { attempt: SeqNo },
+    /// The primary is shutting down and offers its role.
+    Offered { offer: SeqNo, epoch: u64 },
+    /// The primary wants the replica to cancel, unless it has already proposed.
+    AbortRequested { attempt: SeqNo },
+    /// The Raft leader asks the replica to take over from its draining primary.
+    Drain,
+}
+
+/// Why a running node cannot serve clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Impairment {
+    /// A command thread is stuck, or is running a script.
+    Stalled,
+    /// The disk hangs or is full.
+    Disk,
+    /// Neither replicas nor writes reach the primary's data port.
+    Isolated,
+}
+
+impl Impairment {
+    /// The explanation in logs and health checks.
+    pub fn describe(self) -> &'static str {
+        match self {
+            Impairment::Stalled => "a command thread is blocked by a command, a script or the disk",
+            Impairment::Disk => "a disk is full, hangs or fails",
+            Impairment::Isolated => "no replica reaches the primary's data port",
+        }
+    }
+}
+
+/// An impaired primary asks a replica to take over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StepDown {
+    pub(super) epoch: u64,
+    pub(super) impairment: Impairment,
+    /// Step-downs of this shard in a row, including this one.
+    pub(super) step_downs: u32,
+}
+
+/// A primary asks a replica in the home region to take over. It has [named fields](crate::named_fields).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MoveHome {
+    pub(super) epoch: u64,
+    pub(super) is_ordered: bool,
+}
+
+impl MoveHome {
+    /// Logs this request, unless it is the last one `logged`.
+    pub(super) fn log_once(
+        self,
+        shard: ShardId,
+        successor: NodeId,
+        logged: &mut Option<MoveHome>,
+        local: &mut LocalView,
+    ) {
+        if logged.replace(self) != Some(self) {
+            local.log_step(Stage::MovingHome, shard, successor, self.reason());
+        }
+    }
+
+    fn reason(self) -> &'static str {
+        if self.is_ordered {
+            "planned move to the home region"
+        } else {
+            "return to the home region, which has been healthy for cluster-region-return-delay"
+        }
+    }
 }
 
 #[cfg(test)]
@@ -187,7 +269,11 @@ mod tests {
             suspects: Vec::new(),
         };
         let messages = [
-            Message::Pong(Pong::new(SeqNo::default(), Some(820), report)),
+            Message::Pong(Pong {
+                ping_seq: SeqNo::default(),
+                granted_ms: Some(820),
+                report,
+            }),
             Message::MoveHome(MoveHome {
                 epoch: 7,
                 is_ordered: true,

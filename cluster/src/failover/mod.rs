@@ -2,37 +2,42 @@
 //! this module tracks time and proposes changes to that log.
 //!
 //! ```text
-//!                       ┌─ detector/        suspects silent peers; a peer that a quorum suspects has failed
-//!   pings, pongs, links │
-//!   topology, ticks ──▶ ├─ process_exit.rs  fast path for processes that are known to have exited
-//!                       ├─ grants.rs        voter: the leases that it has granted
-//!                       ├─ lease_length.rs  voter: longer grants for a distant primary, and why they stay exclusive
-//!                       ├─ authority.rs     primary: whether it may serve, and until when
-//!                       ├─ decision.rs      Raft leader: fences a failed primary, then proposes a promotion
-//!                       ├─ region_delay.rs  Raft leader: prefers the primary's region, and waits before it leaves that
-//!                       ├─ recency.rs       voter: when each replica was last current, for two failovers in a row
-//!                       ├─ home.rs          primary: moves to the home region
-//!                       ├─ locations.rs     the members' regions and zones, and the home region
-//!                       ├─ leadership.rs    Raft leader: hands over to a voter that reaches more members
-//!                       ├─ restart.rs       after a restart: whether another member has more data
-//!                       ├─ standing.rs      what a node reports about its restart or its stop
-//!                       ├─ waiting.rs       whether the shard waits for a member that may have more data
-//!                       ├─ staleness.rs     primary: which replicas are too far behind in async mode
-//!                       ├─ in_sync.rs       primary: which replicas its replies wait for
-//!                       ├─ readmission.rs   primary: how long a failing replica stays out of that set
-//!                       ├─ predecessor.rs   primary: was promoted without complete data
-//!                       ├─ switchover.rs    both sides of CLUSTER FAILOVER
-//!                       ├─ retention.rs     keeps the former primary promotable after it
-//!                       ├─ shutdown.rs      primary: hands over before it shuts down
-//!                       ├─ orphans.rs       Raft leader: moves replicas to orphaned primaries
-//!                       ├─ planning.rs      Raft leader: resizes the cluster as set with CLUSTER LAYOUT
-//!                       ├─ slot_migration.rs  starts and times out atomic slot migrations
-//!                       ├─ step_down.rs     a primary that runs but cannot serve
-//!                       ├─ replacement.rs   Raft leader: replaces and removes dead members
-//!                       ├─ event.rs         the inputs and the effects
-//!                       ├─ local.rs         the state that all of these read, and the outbox
-//!                       ├─ availability.rs  status for probes and logs
-//!                       └─ progress.rs      logs and records failovers
+//!   voter/       grants.rs           the leases that it has granted
+//!                lease_length.rs     longer grants for a distant primary, and why they stay exclusive
+//!                fences.rs           its promises not to renew a lease
+//!   primary/     authority.rs        whether it may serve, and until when
+//!                restart.rs          after a restart: whether another member has more data
+//!                incomplete_data.rs  after a loss of data: which copy serves
+//!                in_sync.rs          which replicas its replies wait for
+//!                readmission.rs      how long a failing replica stays out of that set
+//!                predecessor.rs      after a promotion without complete data
+//!                retention.rs        keeps the former primary promotable after a switchover
+//!                staleness.rs        which replicas are too far behind in async mode
+//!                pause.rs            pauses writes for a switchover
+//!                shutdown.rs         hands over before it shuts down
+//!                step_down.rs        hands over when it runs but cannot serve
+//!                home.rs             moves to the home region
+//!   replica/     switchover.rs       CLUSTER FAILOVER
+//!   leader/      decision.rs         fences a failed primary, then proposes a promotion
+//!                candidate.rs        chooses the replica
+//!                process_exit.rs     fast path for processes that are known to have exited
+//!                region_delay.rs     prefers the primary's region, and waits before it leaves that
+//!                recency.rs          when each replica was last current, for two failovers in a row
+//!                orphans.rs          moves replicas to orphaned primaries
+//!                replacement.rs      replaces and removes dead members
+//!                planning.rs         resizes the cluster as set with CLUSTER LAYOUT
+//!                leadership.rs       hands over to a voter that reaches more members
+//!
+//!   context.rs         what these four share:
+//!     local.rs           the settings, the log and the outbox; with locations.rs, the regions and zones
+//!     detector/          suspects silent peers; a peer that a quorum suspects has failed
+//!     standing.rs        what a node reports about its restart or its stop
+//!   waiting.rs         whether a shard waits for a member that may have more data
+//!   slot_migration.rs  starts and times out atomic slot migrations
+//!   availability.rs    status for probes and logs
+//!   progress.rs        logs and records failovers
+//!   event.rs           the inputs and the effects
+//!   message.rs         the protocol; migrations.rs has its encoding
 //! ```
 //!
 //! **At most one node serves a shard.** A primary's lease lasts [`LEASE_MS`], or longer between regions, from when it
@@ -46,87 +51,77 @@
 //! acknowledging writes before its successor is chosen. The wait runs from the last renewal, so it overlaps with
 //! failure detection.
 //!
-//! **Calls.** Every input goes through [`Failover::handle`], whose effects must be carried out in order. The components above
-//! each have separate states.
+//! **Calls.** Every input goes through [`Failover::handle`], whose effects must be carried out in order. [`Failover`]
+//! only dispatches it and orders the steps. The fields of a role are private to its folder, so a step that needs another
+//! role gets it as an argument and calls its methods.
 
-mod authority;
+/// Lends the shared state of a [`Failover`] to one step. A method could not leave the roles free to be borrowed.
+macro_rules! context {
+    ($failover:expr, $now:expr) => {
+        $crate::failover::Context {
+            now: $now,
+            are_voters_settled: $failover.voter.is_settled($now),
+            own: $failover.primary.own_state(&$failover.local),
+            local: &mut $failover.local,
+            detector: &$failover.detector,
+            standings: &$failover.standings,
+            history: &$failover.history,
+        }
+    };
+}
+
 mod availability;
-mod decision;
+mod context;
 mod detector;
 mod event;
-mod grants;
 mod heartbeats;
-mod home;
-mod in_sync;
-mod leadership;
-mod lease_length;
+mod leader;
 mod local;
 mod locations;
 mod message;
-mod orphans;
-mod planning;
-mod predecessor;
-mod process_exit;
+mod migrations;
+mod primary;
 mod progress;
-mod readmission;
-mod recency;
-mod region_delay;
-mod replacement;
-mod restart;
-mod retention;
+mod replica;
 mod settings;
-mod shutdown;
 mod slot_migration;
-mod staleness;
 mod standing;
-mod step_down;
-mod switchover;
+mod voter;
 mod voter_sets;
 mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use self::authority::Lease;
 use self::availability::Monitor;
-use self::decision::{Decisions, Fences};
+use self::context::Context;
 use self::detector::{Detector, PingKind};
-use self::grants::Grants;
-use self::home::Home;
-use self::in_sync::InSyncTracker;
-use self::leadership::Leadership;
+use self::leader::Leader;
 use self::local::LocalView;
-use self::orphans::ReplicaMigrations;
-use self::planning::Planning;
-use self::progress::FailoverHistory;
-use self::recency::Recency;
-use self::shutdown::Shutdown;
+use self::primary::Primary;
+use self::progress::{FailoverHistory, log_verdicts};
+use self::replica::{Replica, Requester};
 use self::slot_migration::SlotMigrations;
-use self::staleness::Staleness;
 use self::standing::Standings;
-use self::step_down::Health;
-use self::switchover::{Requester, Switchovers, WritePause};
+use self::voter::Voter;
 use crate::id::NodeId;
 use crate::planted::Bug;
 use crate::topology::Topology;
 use crate::view::Peer;
 
-pub use authority::{Authority, Reason};
 pub use availability::Availability;
-pub use decision::{Fence, Fenced};
 pub use detector::Gossip;
-pub use event::{Effect, Event};
-pub use home::MoveHome;
-pub use in_sync::ReplicationProgress;
-pub use lease_length::LEASE_MAX_MS;
-pub use message::{Claim, DataState, Message, Ping, Pong, Position, Report, SeqNo, Status};
+pub use event::{Effect, Event, HealthSample};
+pub use message::{
+    Claim, DataState, Fence, Fenced, Impairment, Message, MoveHome, Ping, Pong, Position, Priority,
+    Report, SeqNo, Status, StepDown, SwitchoverMessage,
+};
+pub use primary::{Authority, Reason, ReplicationProgress, ShutdownOutcome};
 pub use progress::{Cause, FailoverRecord, Stage, Step, SwitchoverState};
-pub use replacement::ShardSize;
-pub use settings::{Settings, Timeout, TwoNodePolicy};
-pub use shutdown::ShutdownOutcome;
+pub use replica::TIMEOUT_MS as SWITCHOVER_TIMEOUT_MS;
+pub use settings::{Settings, ShardSize, Timeout, TwoNodePolicy};
 pub use standing::Standing;
-pub use step_down::{HealthSample, Impairment, StepDown};
-pub use switchover::{SwitchoverMessage, TIMEOUT_MS as SWITCHOVER_TIMEOUT_MS};
+pub use voter::LEASE_MAX_MS;
 pub use voter_sets::VoterSets;
 
 /// Interval between pings to a peer.
@@ -134,10 +129,10 @@ pub const PING_MS: u64 = 100;
 /// Interval between retransmissions of an unacknowledged message.
 const RETRY_MS: u64 = 100;
 /// Lease duration on the primary's clock, counted from when it sent the ping that a quorum granted. Between
-/// regions it can be longer; see `lease_length.rs`.
+/// regions it can be longer; see `voter/lease_length.rs`.
 pub const LEASE_MS: u64 = 500;
 /// How long a voter treats such a lease as valid, on its own clock.
-const VOTER_LEASE_MS: u64 = lease_length::with_drift(LEASE_MS);
+const VOTER_LEASE_MS: u64 = voter::with_drift(LEASE_MS);
 /// With more members, the checks that visit every shard wait for the next tick instead of following each message.
 const EAGER_MEMBERS_MAX: usize = 32;
 
@@ -167,76 +162,34 @@ pub struct LogView {
 #[derive(Debug)]
 pub struct Failover {
     local: LocalView,
+    detector: Detector,
+    standings: Standings,
+    voter: Voter,
+    primary: Primary,
+    replica: Replica,
+    leader: Leader,
+    slot_migrations: SlotMigrations,
+    history: FailoverHistory,
+    monitor: Monitor,
     /// When the last ping cycle was sent.
     pinged_at: u64,
-    ticked_at: u64,
-    detector: Detector,
-    grants: Grants,
-    fences: Fences,
-    decisions: Decisions,
-    /// Set when an input of the Raft leader's failover decisions has changed.
-    needs_failover_check: bool,
-    migrations: ReplicaMigrations,
-    slot_migrations: SlotMigrations,
-    planning: Planning,
-    switchovers: Switchovers,
-    pause: WritePause,
-    shutdown: Shutdown,
-    history: FailoverHistory,
-    /// When the replication link was last up; initially the start time.
-    linked_at: u64,
-    started_at: u64,
-    /// When this node was last loading its files.
-    loading_at: u64,
-    standings: Standings,
-    staleness: Staleness,
-    lease: Lease,
-    in_sync: InSyncTracker,
-    health: Health,
-    monitor: Monitor,
-    home: Home,
-    recency: Recency,
-    /// The value of the last [`Effect::Allowance`].
-    allowance_ms: u64,
-    next_replacement_at: u64,
-    next_lease_limit_at: u64,
-    leadership: Leadership,
 }
 
 impl Failover {
     /// Creates the state machine. `incarnation` increases with every restart of the node.
     pub fn new(myself: NodeId, incarnation: u64, settings: Settings, now: Now) -> Failover {
         Failover {
-            local: LocalView::new(myself, incarnation, settings),
-            pinged_at: 0,
-            ticked_at: now.ms,
+            local: LocalView::new(myself, incarnation, settings, now.ms),
             detector: Detector::default(),
-            grants: Grants::new(now.ms),
-            fences: Fences::default(),
-            decisions: Decisions::default(),
-            needs_failover_check: false,
-            migrations: ReplicaMigrations::default(),
-            slot_migrations: SlotMigrations::default(),
-            planning: Planning::default(),
-            switchovers: Switchovers::default(),
-            pause: WritePause::default(),
-            shutdown: Shutdown::default(),
-            history: FailoverHistory::default(),
-            linked_at: now.ms,
-            started_at: now.ms,
-            loading_at: now.ms,
             standings: Standings::default(),
-            staleness: Staleness::default(),
-            lease: Lease::new(incarnation),
-            in_sync: InSyncTracker::new(settings.ack_mode),
-            health: Health::default(),
+            voter: Voter::new(now.ms),
+            primary: Primary::new(incarnation, settings.ack_mode),
+            replica: Replica::default(),
+            leader: Leader::default(),
+            slot_migrations: SlotMigrations::default(),
+            history: FailoverHistory::default(),
             monitor: Monitor::default(),
-            home: Home::default(),
-            recency: Recency::default(),
-            allowance_ms: 0,
-            next_replacement_at: 0,
-            next_lease_limit_at: 0,
-            leadership: Leadership::default(),
+            pinged_at: 0,
         }
     }
 
@@ -252,12 +205,45 @@ impl Failover {
 
     /// Returns whether, and until when, this node may serve as primary.
     pub fn authority(&self) -> Authority {
-        self.lease.authority()
+        self.primary.authority()
+    }
+
+    /// Returns whether a quorum is reachable, counting this node if it is a voter.
+    pub fn reaches_quorum(&self) -> bool {
+        self.detector.reaches_quorum(&self.local)
     }
 
     /// Returns the state of this node's switchover, as in Redis's `master_failover_state`.
     pub fn switchover_state(&self) -> SwitchoverState {
-        self.switchovers.state(&self.pause)
+        match self.replica.switchover_state() {
+            SwitchoverState::Idle if self.primary.is_pausing() => SwitchoverState::WaitingForSync,
+            state => state,
+        }
+    }
+
+    /// Returns the earliest time at which a requested fence can be acknowledged, so that the caller can schedule a
+    /// tick.
+    pub fn next_fence_at(&self) -> Option<u64> {
+        self.voter.next_fence_at()
+    }
+
+    /// The availability as of the last tick.
+    pub fn availability(&self) -> Availability {
+        let (local, detector) = (&self.local, &self.detector);
+        let (own, now) = (self.primary.own_state(local), local.ticked_at());
+        let is_served = |shard| own.sees_served(shard, now, local, detector, &self.standings);
+        Availability {
+            spare_voters: detector.spare_voters(local),
+            has_been_redundant: self.monitor.has_been_redundant(local),
+            lacks_primary: local
+                .shard_and_primary()
+                .is_some_and(|(shard, _)| !is_served(shard)),
+            is_isolated: own.impairment == Some(Impairment::Isolated)
+                && self.primary.lacks_min_insync(),
+            lacks_data: !local.data().is_some_and(|data| data.is_complete),
+            has_unfit_standby: self.standings.knows_of_unfit_standby(local),
+            home_wait: self.primary.home_wait(),
+        }
     }
 
     /// Handles an event and returns its effects.
@@ -268,21 +254,22 @@ impl Failover {
         let checks_all_shards = members <= EAGER_MEMBERS_MAX
             || (self.detector.suspects_one() && members <= 4 * EAGER_MEMBERS_MAX)
             || !matches!(event, Event::Received { .. });
+        self.dispatch(event, now);
+        self.reconcile(now, checks_all_shards);
+        self.local.take_effects()
+    }
+
+    fn dispatch(&mut self, event: Event, now: Now) {
+        let (local, primary) = (&mut self.local, &mut self.primary);
         match event {
             Event::Tick => self.tick(now),
-            Event::LastTickOfCycle => {
-                self.tick(now);
-                // Ping now if the next tick would be more than a tick too late for it.
-                if now.ms + PING_MS > self.next_ping_at(now.ms) + crate::raft::TICK_MS {
-                    self.ping(PingKind::Periodic, now);
-                }
-            }
+            Event::LastTickOfCycle => self.tick_before_idling(now),
             Event::LogChanged(log_view) => self.on_log_changed(log_view, now),
             Event::Received { from, message } => self.receive(from, message, now),
             Event::LinkUp { node } => self.detector.link_up(node),
             Event::LinkLost { node } => {
                 self.detector.link_lost(node, now.ms);
-                self.switchovers.forget_pause_position(node);
+                self.replica.forget_pause_position(node);
                 if Bug::AssumedExit.is_planted() {
                     self.on_process_exited(node);
                 }
@@ -292,83 +279,88 @@ impl Failover {
             Event::DataChanged(data) => self.on_data_changed(Some(data), now),
             Event::Reloading => self.on_data_changed(None, now),
             Event::SnapshotChanged(snapshot) => self.standings.set_snapshot(snapshot),
-            Event::ReplicationProgress(progress) => self.on_progress(&progress, now.ms),
-            Event::Observed(sample) => self.observe(sample, now.ms),
+            Event::ReplicationProgress(progress) => {
+                self.primary
+                    .on_progress(&progress, &mut context!(self, now.ms));
+            }
+            Event::Observed(sample) => {
+                local.set_health(sample);
+                let step_downs = self.replica.step_downs(now.ms);
+                self.primary
+                    .check_health(step_downs, &mut context!(self, now.ms));
+            }
             Event::Configure(settings) => {
-                if settings.ack_mode != self.local.settings().ack_mode {
-                    self.in_sync.request_mode(settings.ack_mode, &self.local);
+                if settings.ack_mode != local.settings().ack_mode {
+                    primary.request_mode(settings.ack_mode, local);
                 }
-                self.local.set_settings(settings);
-                self.detector.update_peers(now, &mut self.local);
+                local.set_settings(settings);
+                self.detector.update_peers(now, local);
             }
-            Event::AckModeSet => {
-                let mode = self.local.settings().ack_mode;
-                self.in_sync.request_mode(mode, &self.local);
-            }
-            Event::RequestSwitchover { client } => {
-                self.request_switchover(Requester::Client(client), now.ms)
-            }
+            Event::AckModeSet => primary.request_mode(local.settings().ack_mode, local),
+            Event::RequestSwitchover { client } => self.request(Requester::Client(client), now),
             Event::RequestSwitchoverOrForce { client } => {
-                self.request_switchover(Requester::ForcingClient(client), now.ms)
+                self.request(Requester::ForcingClient(client), now);
             }
             Event::Forced {
                 client,
                 is_takeover,
             } => self.force(client, is_takeover, now.ms),
             Event::Abort { client } => self.abort(client, now.ms),
-            Event::PrepareShutdown { timeout_ms } => self.prepare_shutdown(timeout_ms, now),
-            Event::AnnounceStop { offset } => self.announce_stop(offset, now),
-            Event::Location(node, location) => self.set_location(node, location),
-            Event::HomeRegion(region) => self.configure_home_region(region),
-            Event::CancelShutdown => self
-                .shutdown
-                .cancel(now.ms, &mut self.local, &mut self.pause),
-            Event::Paused { attempt, position } => {
-                self.pause.on_paused(attempt, position, &mut self.local)
+            Event::PrepareShutdown { timeout_ms } => {
+                primary.prepare_shutdown(timeout_ms, now.ms, local);
+                // The primary should learn at once that this replica is no successor any more.
+                self.ping(PingKind::Urgent, now);
             }
-        }
-        self.reconcile(now, checks_all_shards);
-        self.local.take_effects()
-    }
-
-    fn on_progress(&mut self, progress: &ReplicationProgress, now: u64) {
-        if self.lease.can_claim() {
-            let (local, detector) = (&mut self.local, &self.detector);
-            self.in_sync
-                .on_progress(progress, now, local, detector, &self.monitor);
-            self.staleness.on_progress(progress, now, local, detector);
+            Event::AnnounceStop { offset } => self.announce_stop(offset, now),
+            Event::Location(node, location) => local.set_location(node, location),
+            Event::HomeRegion(region) => {
+                if local.configure_home_region(region) {
+                    primary.order_move_home();
+                }
+            }
+            Event::CancelShutdown => primary.cancel_shutdown(now.ms, local),
+            Event::Paused { attempt, position } => primary.on_paused(attempt, position, local),
         }
     }
 
     fn next_ping_at(&self, now: u64) -> u64 {
-        self.pinged_at + self.lease.ping_interval(now, &self.local, &self.detector)
+        self.pinged_at + self.primary.ping_interval(now, &self.local, &self.detector)
     }
 
     fn tick(&mut self, now: Now) {
-        let elapsed = now.ms.saturating_sub(self.ticked_at);
+        let elapsed = self.local.tick(now.ms);
         self.detector.discount_stall(elapsed, now.ms);
-        self.ticked_at = now.ms;
-        if self.local.is_linked() {
-            self.linked_at = now.ms;
-        }
-        if self.local.data().is_none() {
-            self.loading_at = now.ms;
-        }
         self.detector.check_timeouts(now.ms, self.local.settings());
-        self.tick_standing(now.ms);
-        self.needs_failover_check = true;
-        self.replace_dead_members(now.ms);
-        self.monitor_availability(now.ms);
-        self.check_orphans(now.ms);
-        self.check_slot_migrations(now);
-        self.run_planner(now);
-        self.check_leadership(now.ms);
-        self.check_home(now.ms);
-        self.sample_recency(now.ms);
-        self.raise_lease_limit(now.ms);
-        self.poll_gossip(now);
-        self.lease.repeat_acceptance(&mut self.local);
+        self.standings.tick(now.ms, &mut self.local, &self.detector);
+        self.leader.request_check();
+        let cx = &mut context!(self, now.ms);
+        self.leader.replace_dead_members(cx);
+        self.monitor.update(&self.leader, cx);
+        self.leader.check_orphans(cx);
+        self.slot_migrations.check(now, cx);
+        for successor in self.leader.run_planner(now, cx) {
+            let drain = Message::Switchover(SwitchoverMessage::Drain);
+            match successor == cx.local.id() {
+                true => self.replica.on_drain_request(cx),
+                false => cx.local.send(successor, drain),
+            }
+        }
+        self.voter.pin_leadership(cx);
+        self.leader.check_leadership(cx);
+        self.primary.check_home(cx);
+        self.leader.sample_recency(cx);
+        self.voter.raise_lease_limit(cx);
+        self.detector.poll_gossip(now, &mut self.local);
+        self.primary.repeat_acceptance(&mut self.local);
         if now.ms >= self.next_ping_at(now.ms) {
+            self.ping(PingKind::Periodic, now);
+        }
+    }
+
+    fn tick_before_idling(&mut self, now: Now) {
+        self.tick(now);
+        // Ping now if the next tick would be more than a tick too late for it.
+        if now.ms + PING_MS > self.next_ping_at(now.ms) + crate::raft::TICK_MS {
             self.ping(PingKind::Periodic, now);
         }
     }
@@ -378,56 +370,93 @@ impl Failover {
     fn on_data_changed(&mut self, data: Option<DataState>, now: Now) {
         let was_linked = self.local.is_linked();
         self.local.set_data(data);
-        self.needs_failover_check = true;
+        self.leader.request_check();
         if was_linked && !self.local.is_linked() {
             self.ping(PingKind::Urgent, now);
         }
     }
 
     fn on_log_changed(&mut self, log_view: LogView, now: Now) {
-        self.grants.update_log(&log_view, now.ms);
+        self.voter.update_log(&log_view, now.ms);
         let was_current = self.local.is_current();
         let before = self.local.shard_and_primary();
-        let has_open_proposal = self.switchovers.has_open_proposal(&self.local);
+        let has_open_proposal = self.replica.has_open_proposal(&self.local);
         self.local.set_log(log_view);
-        self.prune_locations();
-        self.update_home_region(was_current);
+        self.local.prune_locations(&self.detector);
+        // Until its log is current, the node only learns what the setting already was.
+        if self.local.update_home_region() && was_current {
+            self.primary.order_move_home();
+        }
         self.history.detect_primary_change(
             before,
             now.ms,
-            self.started_at,
             &mut self.local,
             &self.detector,
-            &self.switchovers,
+            &self.replica,
         );
         if has_open_proposal && self.history.is_promoted_unasked() {
-            self.lease.on_late_promotion(&self.local);
+            self.primary.on_late_promotion(&self.local);
         }
-        self.needs_failover_check = true;
+        self.leader.request_check();
         self.detector.update_peers(now, &mut self.local);
-        self.check_slot_migrations(now);
+        self.slot_migrations.check(now, &mut context!(self, now.ms));
+    }
+
+    fn on_process_exited(&mut self, node: NodeId) {
+        if node != self.local.id() {
+            self.detector.mark_exited(node);
+            self.voter.on_process_exited(node);
+        }
+    }
+
+    fn request(&mut self, requester: Requester, now: Now) {
+        self.replica
+            .request_switchover(requester, &mut context!(self, now.ms));
+    }
+
+    /// CLUSTER FAILOVER FORCE or TAKEOVER.
+    fn force(&mut self, client: u64, is_takeover: bool, now: u64) {
+        let was_awaiting_replicas = is_takeover && self.primary.accept_own_data(&mut self.local);
+        if was_awaiting_replicas && self.local.is_current() && self.reaches_quorum() {
+            self.replica.record_force(is_takeover, now);
+            let outcome = Ok(());
+            return self.local.emit(Effect::Reply { client, outcome });
+        }
+        self.replica
+            .force(client, is_takeover, now, &mut context!(self, now));
+    }
+
+    /// CLUSTER FAILOVER ABORT.
+    fn abort(&mut self, client: u64, now: u64) {
+        if self.replica.switchover_state() == SwitchoverState::Idle && self.primary.is_pausing() {
+            return self.primary.abort(client, now, &mut self.local);
+        }
+        self.replica.abort(client, &mut context!(self, now));
+    }
+
+    fn announce_stop(&mut self, offset: u64, now: Now) {
+        if self
+            .primary
+            .announce_stop(offset, &mut context!(self, now.ms))
+        {
+            self.ping(PingKind::Urgent, now);
+        }
     }
 
     /// Re-evaluates derived state; runs after every event.
     fn reconcile(&mut self, now: Now, checks_all_shards: bool) {
         let has_changed = checks_all_shards && self.detector.take_changed();
-        if checks_all_shards {
-            self.retry_pending_claims(now.ms);
+        let (myself, cx) = (self.local.id(), &mut context!(self, now.ms));
+        if checks_all_shards && let Some(grant) = self.voter.retry_claims(cx) {
+            self.primary
+                .record_grant(myself, grant.cycle, grant.granted_ms);
         }
-        self.in_sync.update(now.ms, &mut self.local);
-        self.staleness.update_role(&self.local);
-        let mut claim_changed = self.update_lease(now.ms);
-        if self.settle_incomplete_data(now.ms) {
-            claim_changed |= self.update_lease(now.ms);
-        }
-        if self.local.is_linked() || self.lease.is_valid(now.ms) {
+        let claim_changed = self.primary.update(cx);
+        if self.local.is_linked() || self.authority().is_valid(now.ms) {
             self.standings.record_activity();
         }
-        if self.lease.lacks_data_to_start() {
-            self.in_sync.reinstate_predecessor(now.ms, &mut self.local);
-        }
         // Peers should learn promptly of new suspicions, and of claimed or released leases.
-        if claim_changed || (has_changed && self.local.is_voter(self.local.id())) {
+        if claim_changed || (has_changed && self.local.is_voter(myself)) {
             // Suspicions are urgent only for voters, which every cycle reaches.
             let kind = if claim_changed {
                 PingKind::Urgent
@@ -435,48 +464,37 @@ impl Failover {
                 PingKind::Periodic
             };
             self.ping(kind, now);
-            self.lease
-                .update(now.ms, &mut self.local, &self.detector, &self.grants);
+            self.primary.update_authority(&mut context!(self, now.ms));
         }
+        let authority = self.authority();
         self.history
-            .check_completion(now, &mut self.local, &self.lease);
+            .check_completion(now, authority, &mut self.local, &mut self.replica);
         if checks_all_shards {
-            self.needs_failover_check |= self.update_verdicts();
-            self.check_fences(now.ms);
-            if std::mem::take(&mut self.needs_failover_check) {
-                self.check_failovers(now.ms);
+            self.publish_verdicts();
+        }
+        let cx = &mut context!(self, now.ms);
+        if checks_all_shards {
+            for fenced in self.voter.check_fences(cx) {
+                self.leader.on_fenced(myself, fenced, now.ms);
             }
+            self.leader.check_failovers(&mut self.voter, cx);
         }
-        self.in_sync
-            .retain_former_primary(now.ms, &mut self.local, &self.detector);
-        self.follow_epoch();
-        self.advance_request(now.ms);
-        self.pause.check(now.ms, &mut self.local);
-        self.history
-            .report_drained_primary(&mut self.local, &self.detector);
-        self.check_shutdown(now.ms);
+        self.primary.retain_former_primary(cx);
+        self.replica.follow_epoch(cx);
+        self.replica.advance_request(&mut self.primary, cx);
+        self.primary.check_pause(now.ms, cx.local);
+        self.replica.report_drained_primary(cx.local, cx.detector);
+        self.primary.check_shutdown(cx);
     }
 
-    /// Returns whether the lease claim has changed.
-    fn update_lease(&mut self, now: u64) -> bool {
-        let (local, detector) = (&mut self.local, &self.detector);
-        let claim_changed =
-            self.lease
-                .update_role(now, local, detector, &self.health, &self.history);
-        self.lease.update(now, local, detector, &self.grants);
-        claim_changed
-    }
-
-    fn send_heartbeat(&mut self, to: NodeId, message: Message) {
-        let status = self.status_of(self.local.id(), self.ticked_at);
-        if status != Status::default() {
-            self.local.send(to, Message::Status(status));
+    fn publish_verdicts(&mut self) {
+        let local = &mut self.local;
+        let changed = self.detector.verdicts(local.id(), local.ticked_at());
+        if !changed.is_empty() {
+            log_verdicts(&changed, local, &self.detector);
+            local.emit(Effect::Verdicts(changed));
+            self.leader.request_check();
         }
-        let standing = self.standing_of(self.local.id(), self.ticked_at);
-        if standing != Standing::default() {
-            self.local.send(to, Message::Standing(standing));
-        }
-        self.local.send(to, message);
     }
 }
 

@@ -5,12 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Detector, Effect, Failover, Lease, LocalView, Now, Switchovers};
+use super::{Authority, Detector, Effect, LocalView, Now, Replica};
 use crate::id::{NodeId, ShardId};
 use crate::view::Verdict;
-
-/// How long after FORCE or TAKEOVER a promotion is attributed to that command.
-const FORCED_MS: u64 = 10_000;
 
 /// The cause of a failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -113,15 +110,6 @@ struct PendingPromotion {
     started_at: u64,
 }
 
-/// The last FORCE or TAKEOVER that this node received.
-#[derive(Debug, Clone, Copy)]
-struct Forced {
-    /// Whether [`Effect::PrimaryDrained`] has been emitted.
-    is_drained: bool,
-    cause: Cause,
-    at: u64,
-}
-
 /// The stage of a planned failover that involves this node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum SwitchoverState {
@@ -145,7 +133,6 @@ impl SwitchoverState {
 /// The progress of a failover of this node's shard, and the latest known failover of each shard.
 #[derive(Debug, Default)]
 pub(super) struct FailoverHistory {
-    forced: Option<Forced>,
     pending_promotion: Option<PendingPromotion>,
     /// The epoch of a new primary that this replica has yet to connect to.
     reconnect_epoch: Option<u64>,
@@ -168,10 +155,9 @@ impl FailoverHistory {
         &mut self,
         before: Option<(ShardId, NodeId)>,
         now: u64,
-        process_started_at: u64,
         local: &mut LocalView,
         detector: &Detector,
-        switchovers: &Switchovers,
+        replica: &Replica,
     ) {
         let after = local.shard_and_primary();
         if before == after {
@@ -192,14 +178,11 @@ impl FailoverHistory {
             self.reconnect_epoch = Some(epoch);
             return;
         }
-        let forced = self.forced.filter(|forced| now < forced.at + FORCED_MS);
         // A node that has not heard from the old primary has been without it at least since its own start.
-        let last_seen_at = detector.reported_at(from).max(process_started_at);
-        let (cause, started_at) = match (switchovers.proposed(), forced) {
-            (Some(planned), _) => planned,
-            (None, Some(Forced { cause, at, .. })) => (cause, at),
-            (None, None) => (Cause::Automatic, last_seen_at),
-        };
+        let last_seen_at = detector.reported_at(from).max(local.started_at());
+        let (cause, started_at) = replica
+            .requested_promotion(now)
+            .unwrap_or((Cause::Automatic, last_seen_at));
         self.pending_promotion = Some(PendingPromotion {
             shard,
             epoch,
@@ -210,12 +193,18 @@ impl FailoverHistory {
         local.log_step(Stage::Promoted, shard, to, cause.name());
     }
 
-    pub(super) fn check_completion(&mut self, now: Now, local: &mut LocalView, lease: &Lease) {
-        if lease.is_valid(now.ms)
+    pub(super) fn check_completion(
+        &mut self,
+        now: Now,
+        authority: Authority,
+        local: &mut LocalView,
+        replica: &mut Replica,
+    ) {
+        if authority.is_valid(now.ms)
             && let Some(promotion) = self.pending_promotion.take()
         {
             let PendingPromotion { shard, cause, .. } = promotion;
-            self.forced = None;
+            replica.forget_force();
             let last_failover = FailoverRecord {
                 epoch: promotion.epoch,
                 cause,
@@ -254,67 +243,32 @@ impl FailoverHistory {
     pub(super) fn latest(&self, shard: ShardId) -> Option<FailoverRecord> {
         self.last_failovers.get(&shard).copied()
     }
-
-    /// Lets a forced failover proceed once this replica has all that its exited primary has sent.
-    pub(super) fn report_drained_primary(&mut self, local: &mut LocalView, detector: &Detector) {
-        if self.forced.is_some_and(|it| !it.is_drained)
-            && let Some((_, primary)) = local.shard_and_primary()
-            && primary != local.id()
-            && detector.has_exited(primary)
-            && local.data().is_some_and(|data| !data.is_linked)
-        {
-            self.forced.iter_mut().for_each(|it| it.is_drained = true);
-            local.emit(Effect::PrimaryDrained(primary));
-        }
-    }
 }
 
-impl Failover {
-    /// CLUSTER FAILOVER FORCE or TAKEOVER.
-    pub(super) fn force(&mut self, client: u64, is_takeover: bool, now: u64) {
-        let cause = match is_takeover {
-            true => Cause::Takeover,
-            false => Cause::Forced,
+/// Logs changed verdicts of primaries that own slots.
+pub(super) fn log_verdicts(
+    changed: &[(NodeId, Verdict)],
+    local: &mut LocalView,
+    detector: &Detector,
+) {
+    for &(node, verdict) in changed {
+        let Some(shard) = local.shard_with_data(node) else {
+            continue;
         };
-        self.history.forced = Some(Forced {
-            cause,
-            at: now,
-            is_drained: false,
-        });
-        let was_awaiting_replicas = is_takeover && self.lease.accept_own_data(&mut self.local);
-        if was_awaiting_replicas && self.local.is_current() && self.reaches_quorum() {
-            let outcome = Ok(());
-            return self.local.emit(Effect::Reply { client, outcome });
-        }
-        let data = self.lease.advertised_data(&self.local);
-        self.local.emit(Effect::Force {
-            client,
-            is_takeover,
-            is_in_sync: data.is_some_and(|data| data.is_complete),
-        });
-    }
-
-    /// Logs changed verdicts of primaries that own slots.
-    pub(super) fn log_verdicts(&mut self, changed: &[(NodeId, Verdict)]) {
-        for &(node, verdict) in changed {
-            let Some(shard) = self.local.shard_with_data(node) else {
-                continue;
-            };
-            match verdict {
-                Verdict::Reachable => {}
-                // The step would become the failover's reason in the history, although this node has seen nothing.
-                Verdict::Suspected if self.detector.reported_at(node) == 0 => {}
-                Verdict::Suspected => {
-                    let reason = match self.detector.has_exited(node) {
-                        true => "the primary's process has exited",
-                        false => "the primary missed heartbeats",
-                    };
-                    self.local.log_step(Stage::Suspected, shard, node, reason);
-                }
-                Verdict::Failed => {
-                    let reason = "a majority of the voters cannot reach the primary";
-                    self.local.log_step(Stage::Failed, shard, node, reason);
-                }
+        match verdict {
+            Verdict::Reachable => {}
+            // The step would become the failover's reason in the history, although this node has seen nothing.
+            Verdict::Suspected if detector.reported_at(node) == 0 => {}
+            Verdict::Suspected => {
+                let reason = match detector.has_exited(node) {
+                    true => "the primary's process has exited",
+                    false => "the primary missed heartbeats",
+                };
+                local.log_step(Stage::Suspected, shard, node, reason);
+            }
+            Verdict::Failed => {
+                let reason = "a majority of the voters cannot reach the primary";
+                local.log_step(Stage::Failed, shard, node, reason);
             }
         }
     }

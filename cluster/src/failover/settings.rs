@@ -1,6 +1,6 @@
 //! The parameters that govern failure detection and failover.
 
-use super::{SWITCHOVER_TIMEOUT_MS, ShardSize};
+use super::SWITCHOVER_TIMEOUT_MS;
 use crate::topology::AckMode;
 
 /// The behaviour of a primary that starts while the other of two voters is down.
@@ -19,6 +19,17 @@ pub enum Timeout {
     Adaptive,
     /// The operator has set the parameter, and it is used as is.
     Fixed,
+}
+
+/// How many nodes a shard is meant to have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ShardSize {
+    /// A cluster whose roles are assigned by CLUSTER commands.
+    Undeclared,
+    /// A cluster started with `cluster-primaries`; holds `cluster-replicas`.
+    Replicas(usize),
+    /// A replication group.
+    Group,
 }
 
 /// Runtime configuration of failure detection and failover.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Failover, Now};
+use super::{Context, Now};
 use crate::id::MigrationId;
 use crate::topology::{Attempt, Change, Migration, MigrationChange, MigrationPhase, Topology};
 use crate::view::Verdict;
@@ -22,17 +22,17 @@ pub(super) struct SlotMigrations {
     outages: BTreeMap<MigrationId, u64>,
 }
 
-impl Failover {
-    pub(super) fn check_slot_migrations(&mut self, now: Now) {
-        let before = std::mem::take(&mut self.slot_migrations);
-        let Some(view) = self.local.log().filter(|view| view.is_current) else {
+impl SlotMigrations {
+    pub(super) fn check(&mut self, now: Now, cx: &mut Context<'_>) {
+        let before = std::mem::take(self);
+        let Some(view) = cx.local.log().filter(|view| view.is_current) else {
             return;
         };
         let topology = view.topology.clone();
-        let is_leader = self.local.is_leader();
+        let is_leader = cx.local.is_leader();
         for migration in topology.migrations().active() {
             let (id, phase) = (migration.id, migration.phase);
-            if migration.source.primary == self.local.id() {
+            if migration.source.primary == cx.local.id() {
                 let mut due = match before.next_proposal.get(&id) {
                     Some(&(known, due)) if known == phase => due,
                     _ if phase == MigrationPhase::Pending => {
@@ -41,70 +41,68 @@ impl Failover {
                     _ => now.ms,
                 };
                 if now.ms >= due
-                    && let Some(change) = self.source_change(&topology, migration, now.ms)
+                    && let Some(change) = source_change(&topology, migration, cx)
                 {
                     due = now.ms + RETRY_MS;
-                    self.propose_migration_change(change, now);
+                    propose_migration_change(change, now, cx);
                 }
-                self.slot_migrations.next_proposal.insert(id, (phase, due));
+                self.next_proposal.insert(id, (phase, due));
             }
             let mut sides = [migration.source, migration.target].into_iter();
-            if is_leader && let Some(down) = sides.find(|side| !self.is_served(side.shard, now.ms))
-            {
+            if is_leader && let Some(down) = sides.find(|side| !cx.is_served(side.shard)) {
                 let since = before.outages.get(&id).copied().unwrap_or(now.ms);
                 if now.ms < since + OUTAGE_MAX_MS {
-                    self.slot_migrations.outages.insert(id, since);
+                    self.outages.insert(id, since);
                 } else {
                     let reason = format!(
                         "{} has not served for {} s",
                         topology.label(down.primary),
                         OUTAGE_MAX_MS / 1000
                     );
-                    self.propose_migration_change(MigrationChange::Fail { id, reason }, now);
+                    propose_migration_change(MigrationChange::Fail { id, reason }, now, cx);
                 }
             }
         }
     }
+}
 
-    /// Returns what this node, the source of `migration`, must propose.
-    fn source_change(
-        &self,
-        topology: &Topology,
-        migration: &Migration,
-        now: u64,
-    ) -> Option<MigrationChange> {
-        let incarnation = self.local.seq().incarnation;
-        if let Some(attempt) = migration.running_attempt() {
-            let has_restarted = migration.phase != MigrationPhase::Running { incarnation };
-            return has_restarted.then(|| MigrationChange::Interrupt {
-                attempt,
-                reason: "the source restarted".to_owned(),
-            });
-        }
-        // A source runs its migrations one at a time, in order.
-        let first = topology
-            .migrations()
-            .active()
-            .iter()
-            .find(|it| it.source == migration.source)?;
-        let may_start = first.id == migration.id
-            && self.lease.is_valid(now)
-            && self.detector.verdict(migration.target.primary) != Verdict::Failed;
-        let attempt = Attempt {
-            id: migration.id,
-            number: migration.attempts + 1,
-        };
-        may_start.then_some(MigrationChange::Start {
+/// Returns what this node, the source of `migration`, must propose.
+fn source_change(
+    topology: &Topology,
+    migration: &Migration,
+    cx: &Context<'_>,
+) -> Option<MigrationChange> {
+    let incarnation = cx.local.seq().incarnation;
+    if let Some(attempt) = migration.running_attempt() {
+        let has_restarted = migration.phase != MigrationPhase::Running { incarnation };
+        return has_restarted.then(|| MigrationChange::Interrupt {
             attempt,
-            source: self.local.id(),
-            incarnation,
-        })
-    }
-
-    fn propose_migration_change(&mut self, change: MigrationChange, now: Now) {
-        self.local.propose(Change::Migration {
-            change,
-            at_ms: now.unix_ms,
+            reason: "the source restarted".to_owned(),
         });
     }
+    // A source runs its migrations one at a time, in order.
+    let first = topology
+        .migrations()
+        .active()
+        .iter()
+        .find(|it| it.source == migration.source)?;
+    let may_start = first.id == migration.id
+        && cx.own.authority.is_valid(cx.now)
+        && cx.detector.verdict(migration.target.primary) != Verdict::Failed;
+    let attempt = Attempt {
+        id: migration.id,
+        number: migration.attempts + 1,
+    };
+    may_start.then_some(MigrationChange::Start {
+        attempt,
+        source: cx.local.id(),
+        incarnation,
+    })
+}
+
+fn propose_migration_change(change: MigrationChange, now: Now, cx: &mut Context<'_>) {
+    cx.local.propose(Change::Migration {
+        change,
+        at_ms: now.unix_ms,
+    });
 }

@@ -9,13 +9,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Failover, LocalView};
+use super::{Detector, LocalView, Status};
 use crate::id::NodeId;
-use crate::planted::Bug;
 use crate::provenance::LoadedSnapshot;
 use crate::topology::{CopiesUpdate, Role};
 
-/// A peer's standing expires if no heartbeat repeats it for this long. It outlasts the report that it came with.
+/// A peer's standing or status expires if no heartbeat repeats it for this long. It outlasts the report that it came with.
 const STANDING_MS: u64 = 500;
 /// Interval between proposals of the same record.
 const PROPOSAL_MS: u64 = 5000;
@@ -57,10 +56,11 @@ pub(super) struct Stop {
     pub(super) offset: u64,
 }
 
-/// The facts behind this node's standing, and the standings of its peers.
+/// The facts behind this node's standing, and the standings and statuses of its peers.
 #[derive(Debug, Default)]
 pub(super) struct Standings {
     peers: BTreeMap<NodeId, (Standing, u64)>,
+    statuses: BTreeMap<NodeId, (Status, u64)>,
     /// The primaries that have stopped cleanly and have not served since.
     stops: BTreeMap<NodeId, Stop>,
     /// Whether this process has replicated from a primary, or served as one.
@@ -75,6 +75,24 @@ impl Standings {
         self.peers.insert(node, (standing, now));
     }
 
+    pub(super) fn record_status(&mut self, node: NodeId, status: Status, now: u64) {
+        self.statuses.insert(node, (status, now));
+    }
+
+    pub(super) fn peer_status(&self, node: NodeId, now: u64) -> Status {
+        match self.statuses.get(&node) {
+            Some(&(status, at)) if now < at + STANDING_MS => status,
+            _ => Status::default(),
+        }
+    }
+
+    pub(super) fn peer_standing(&self, node: NodeId, now: u64) -> Standing {
+        match self.peers.get(&node) {
+            Some((standing, at)) if now < at + STANDING_MS => standing.clone(),
+            _ => Standing::default(),
+        }
+    }
+
     /// Forgets the stop of a primary that serves again in a later process.
     pub(super) fn record_resumption(&mut self, node: NodeId, incarnation: u64) {
         if (self.stop_of(node)).is_some_and(|stop| stop.incarnation != incarnation) {
@@ -84,6 +102,10 @@ impl Standings {
 
     pub(super) fn record_activity(&mut self) {
         self.has_been_active = true;
+    }
+
+    pub(super) fn has_been_active(&self) -> bool {
+        self.has_been_active
     }
 
     pub(super) fn set_snapshot(&mut self, snapshot: LoadedSnapshot) {
@@ -100,84 +122,38 @@ impl Standings {
 
     fn remove_expired(&mut self, now: u64, local: &LocalView) {
         self.peers.retain(|_, (_, at)| now < *at + STANDING_MS);
+        self.statuses.retain(|_, (_, at)| now < *at + STANDING_MS);
         self.stops
             .retain(|&node, _| local.shard_of_primary(node).is_some());
     }
-}
-
-impl Failover {
-    pub(super) fn standing_of(&self, node: NodeId, now: u64) -> Standing {
-        if node == self.local.id() {
-            return Standing {
-                gap: self.own_gap(),
-                is_harmful: self.health.is_harmful,
-                stop: self.shutdown.stop(),
-                emptied: self.emptied_members(),
-                has_unfit_standby: self.health.has_unfit_standby,
-            };
-        }
-        match self.standings.peers.get(&node) {
-            Some((standing, at)) if now < at + STANDING_MS => standing.clone(),
-            _ => Standing::default(),
-        }
-    }
 
     /// Whether this node, or a peer that sends it heartbeats, has found the standby unfit.
-    pub(super) fn knows_of_unfit_standby(&self) -> bool {
-        let mut peers = self.standings.peers.values();
-        self.health.has_unfit_standby || peers.any(|(it, _)| it.has_unfit_standby)
-    }
-
-    fn own_gap(&self) -> Option<Gap> {
-        let (standings, data) = (&self.standings, self.local.data()?);
-        let (_, primary) = self.local.shard_and_primary()?;
-        if primary == self.local.id() || data.is_linked {
-            return None;
-        }
-        let has_restarted = self.local.seq().incarnation > 1 && !standings.has_been_active;
-        if !data.is_complete {
-            return (has_restarted && standings.snapshot.has_lost_tail).then_some(Gap::LostTail);
-        }
-        if self.has_stopped_ahead(primary, data.position.offset, self.health.is_harmful) {
-            return Some(Gap::PrimaryStopped);
-        }
-        let gap = match self.health.follows_clean_stop {
-            true => Gap::Stopped,
-            false => Gap::Crashed,
-        };
-        (has_restarted && !Bug::ForgottenRestart.is_planted()).then_some(gap)
-    }
-
-    fn emptied_members(&self) -> Vec<NodeId> {
-        if !self.local.is_voter(self.local.id()) {
-            return Vec::new();
-        }
-        let mut absent = self.detector.suspects();
-        absent.retain(|&node| self.local.is_diskless(node) && self.detector.may_have_ended(node));
-        absent
+    pub(super) fn knows_of_unfit_standby(&self, local: &LocalView) -> bool {
+        let mut peers = self.peers.values();
+        local.health().has_unfit_standby || peers.any(|(it, _)| it.has_unfit_standby)
     }
 
     /// Expires standings, and keeps the log's record of whether this node saves files up to date.
-    pub(super) fn tick_standing(&mut self, now: u64) {
-        self.standings.remove_expired(now, &self.local);
-        let (myself, is_diskless) = (self.local.id(), self.health.is_diskless);
-        if is_diskless == self.local.is_diskless(myself) || now < self.standings.next_proposal_at {
+    pub(super) fn tick(&mut self, now: u64, local: &mut LocalView, detector: &Detector) {
+        self.remove_expired(now, local);
+        let (myself, is_diskless) = (local.id(), local.health().is_diskless);
+        if is_diskless == local.is_diskless(myself) || now < self.next_proposal_at {
             return;
         }
-        let Some(shard) = self.local.role(myself).and_then(Role::shard) else {
+        let Some(shard) = local.role(myself).and_then(Role::shard) else {
             return;
         };
         // The record matters only where a member of the shard can be absent while a quorum remains.
-        let is_needed = self.local.can_lose_voter()
-            && self.local.holds_data(shard)
-            && self.local.replicas(shard).next().is_some();
-        if is_needed && self.local.is_current() && self.reaches_quorum() {
-            self.standings.next_proposal_at = now + PROPOSAL_MS;
+        let is_needed = local.can_lose_voter()
+            && local.holds_data(shard)
+            && local.replicas(shard).next().is_some();
+        if is_needed && local.is_current() && detector.reaches_quorum(local) {
+            self.next_proposal_at = now + PROPOSAL_MS;
             let update = match is_diskless {
                 true => CopiesUpdate::Diskless(myself),
                 false => CopiesUpdate::SavesFiles(myself),
             };
-            self.local.propose(update.into_change(shard));
+            local.propose(update.into_change(shard));
         }
     }
 }

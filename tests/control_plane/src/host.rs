@@ -3,7 +3,7 @@
 use almandine_cluster::bootstrap::LocalData;
 use almandine_cluster::dataset::{Activity, Contents, Observation};
 use almandine_cluster::driver::{DataSource, Host, Input, NodeView, Output};
-use almandine_cluster::failover::{Now, Settings};
+use almandine_cluster::failover::{Now, Priority, Settings};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::Effect;
 
@@ -65,7 +65,7 @@ impl DataSource for SimHost<'_> {
                 activity: Activity::of(data.is_linked(), is_serving),
                 history: &data.history,
                 offset: data.log.len() as u64,
-                priority: 100,
+                priority: Priority::Fit(100),
             });
         }
     }

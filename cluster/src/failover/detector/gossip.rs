@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Detector, PeerState};
-use crate::failover::{Effect, Failover, Message, Now, PING_MS, SeqNo};
+use crate::failover::{Effect, LocalView, Message, Now, PING_MS, SeqNo};
 use crate::id::NodeId;
 use crate::view::{Peer, Verdict};
 
@@ -215,30 +215,26 @@ impl Detector {
             peer.hearsay.state = None;
         }
     }
-}
 
-impl Failover {
-    pub(in crate::failover) fn poll_gossip(&mut self, now: Now) {
-        let detector = &mut self.detector;
-        if (detector.polling.as_ref()).is_none_or(|it| now.ms < it.next_at) {
+    pub(in crate::failover) fn poll_gossip(&mut self, now: Now, local: &mut LocalView) {
+        if (self.polling.as_ref()).is_none_or(|it| now.ms < it.next_at) {
             return;
         }
-        let reachable = self.local.voters().filter(|&it| detector.is_reachable(it));
+        let reachable = local.voters().filter(|&it| self.is_reachable(it));
         let reachable = Vec::from_iter(reachable);
-        let is_large = self.local.topology().is_some_and(|it| it.is_large());
-        let polling = detector.polling.get_or_insert_default();
+        let is_large = local.topology().is_some_and(|it| it.is_large());
+        let polling = self.polling.get_or_insert_default();
         polling.next_at = now.ms + if is_large { LARGE_POLL_MS } else { POLL_MS };
-        let voter = polling.choose_voter(&reachable, self.local.id());
+        let voter = polling.choose_voter(&reachable, local.id());
         polling.unanswered = polling.unanswered.saturating_add(1);
         let has_expired = polling.unanswered == UNANSWERED_MAX;
         polling.revision = polling.revision.filter(|_| !has_expired);
         if let Some(voter) = voter {
-            self.local
-                .send(voter, Message::GossipRequest(polling.revision));
+            local.send(voter, Message::GossipRequest(polling.revision));
         }
         if has_expired {
-            detector.update_peers(now, &mut self.local);
-            detector.discard_gossip();
+            self.update_peers(now, local);
+            self.discard_gossip();
         }
     }
 
@@ -247,17 +243,18 @@ impl Failover {
         from: NodeId,
         since: Option<SeqNo>,
         now: u64,
+        local: &mut LocalView,
     ) {
-        if !self.local.is_voter(self.local.id()) {
+        if !local.is_voter(local.id()) {
             return;
         }
-        let table = &mut self.detector.gossip;
+        let table = &mut self.gossip;
         if now >= table.next_update_at {
             table.next_update_at = now + PING_MS;
-            let zone_of = |node| self.local.location(node).map(|it| it.zone.as_str());
-            table.update(&self.detector.peer_states, zone_of);
+            let zone_of = |node| local.location(node).map(|it| it.zone.as_str());
+            table.update(&self.peer_states, zone_of);
         }
-        let revision = self.local.seq_no(table.revision);
+        let revision = local.seq_no(table.revision);
         let known = since.filter(|it| it.incarnation == revision.incarnation);
         let is_new = |it: &&Entry| it.node != from && Some(it.revision) > known.map(|it| it.number);
         let gossip = Gossip {
@@ -265,12 +262,18 @@ impl Failover {
             revision,
             entries: table.entries.values().filter(is_new).cloned().collect(),
         };
-        self.local.send(from, Message::Gossip(gossip));
+        local.send(from, Message::Gossip(gossip));
     }
 
-    pub(in crate::failover) fn on_gossip(&mut self, from: NodeId, gossip: Gossip, now: Now) {
-        let was_lacking = self.detector.lacks_gossip();
-        let polling = self.detector.polling.as_mut();
+    pub(in crate::failover) fn on_gossip(
+        &mut self,
+        from: NodeId,
+        gossip: Gossip,
+        now: Now,
+        local: &mut LocalView,
+    ) {
+        let was_lacking = self.lacks_gossip();
+        let polling = self.polling.as_mut();
         let Some(polling) =
             polling.filter(|it| (it.voter, it.revision) == (Some(from), gossip.since))
         else {
@@ -278,7 +281,7 @@ impl Failover {
         };
         let (mut revision, mut zones) = (gossip.revision, Vec::new());
         for entry in gossip.entries {
-            let Some(peer) = self.detector.peer_states.get_mut(&entry.node) else {
+            let Some(peer) = self.peer_states.get_mut(&entry.node) else {
                 // This node's log does not have that member yet, so it must request the entry again.
                 revision.number = revision.number.min(entry.revision.saturating_sub(1));
                 continue;
@@ -293,10 +296,10 @@ impl Failover {
         }
         (polling.revision, polling.unanswered) = (Some(revision), 0);
         if !zones.is_empty() {
-            self.local.emit(Effect::Zones(zones));
+            local.emit(Effect::Zones(zones));
         }
         if was_lacking {
-            self.detector.update_peers(now, &mut self.local);
+            self.update_peers(now, local);
         }
     }
 }

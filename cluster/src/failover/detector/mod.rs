@@ -9,7 +9,7 @@
 //! A lost link alone causes no suspicion, but shortens the timeout by a
 //! quarter (to 300 ms at the floor), because a live peer reconnects at once. A node that has never responded gets
 //! `cluster-node-timeout`, or [`FLOOR_MS`] from the loss of its link. A node whose process is known to have exited is
-//! suspected immediately; see `process_exit.rs`.
+//! suspected immediately; see `leader/process_exit.rs`.
 //!
 //! A primary *claims* (requests) its lease in each ping.
 
@@ -25,7 +25,7 @@ use self::gossip::{Hearsay, Polling, Table};
 use self::intervals::HeartbeatIntervals;
 pub(super) use self::round_trip::ALLOWANCE_MAX_MS;
 use self::round_trip::{Distances, RoundTrip};
-use super::{DataState, Failover, Now, PING_MS, Report, Settings, Timeout, VoterSets};
+use super::{DataState, Now, PING_MS, Priority, Report, Settings, Timeout, VoterSets};
 use crate::id::NodeId;
 use crate::view::{Peer, Verdict};
 
@@ -467,8 +467,8 @@ impl Detector {
         if let Some(data) = report.data {
             peer.view.offset = data.position.offset;
             // A node that is still joining a shard reports priority 0 too.
-            peer.view.declines_promotion = data.is_linked && data.priority == 0;
-            peer.view.priority = data.configured_priority();
+            peer.view.declines_promotion = data.is_linked && data.priority == Priority::Never;
+            peer.view.priority = data.priority.configured();
             if data.is_linked {
                 peer.linked_at = now;
             }
@@ -512,7 +512,7 @@ impl Detector {
     }
 
     /// Recomputes the verdicts and returns those that changed.
-    fn verdicts(&mut self, myself: NodeId, at: u64) -> Vec<(NodeId, Verdict)> {
+    pub(super) fn verdicts(&mut self, myself: NodeId, at: u64) -> Vec<(NodeId, Verdict)> {
         if !std::mem::take(&mut self.verdicts_dirty) {
             return Vec::new();
         }
@@ -571,24 +571,6 @@ impl Detector {
             }
         }
         changed
-    }
-}
-
-impl Failover {
-    /// Returns whether a quorum is reachable, counting this node if it is a voter.
-    pub fn reaches_quorum(&self) -> bool {
-        self.detector.reaches_quorum(&self.local)
-    }
-
-    /// Publishes changed verdicts. Returns whether there were any.
-    pub(super) fn update_verdicts(&mut self) -> bool {
-        let changed = self.detector.verdicts(self.local.id(), self.ticked_at);
-        let is_different = !changed.is_empty();
-        if is_different {
-            self.log_verdicts(&changed);
-            self.local.emit(super::Effect::Verdicts(changed));
-        }
-        is_different
     }
 }
 

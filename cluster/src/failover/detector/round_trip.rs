@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 
 use super::Detector;
+use crate::failover::{Effect, LocalView};
 use crate::id::NodeId;
 
 /// Shorter round trips, as within one region, fit the usual timeouts.
@@ -57,6 +58,8 @@ pub(super) struct Distances {
     longest_ms: u64,
     /// The same, among the peers that have replied often enough.
     longest_settled_ms: u64,
+    /// The value of the last [`Effect::Allowance`].
+    announced_ms: u64,
 }
 
 impl Distances {
@@ -74,8 +77,11 @@ fn allowance_for(round_trip_ms: u64) -> u64 {
 }
 
 impl Detector {
-    /// Records that a ping cycle starts now. Call this only in a deployment with regions.
-    pub(in crate::failover) fn time_cycle(&mut self, cycle: u64, now: u64) {
+    /// Records that a ping cycle starts now. Only a deployment with regions measures its round trips.
+    pub(in crate::failover) fn time_cycle(&mut self, cycle: u64, now: u64, local: &mut LocalView) {
+        if !local.has_regions() {
+            return;
+        }
         let distances = &mut self.distances;
         if distances.cycles.len() == CYCLES_MAX {
             distances.cycles.pop_front();
@@ -88,6 +94,11 @@ impl Detector {
             if peer.round_trip.is_settled() {
                 distances.longest_settled_ms = distances.longest_settled_ms.max(estimate_ms);
             }
+        }
+        let allowance_ms = allowance_for(distances.longest_ms);
+        if allowance_ms != distances.announced_ms {
+            distances.announced_ms = allowance_ms;
+            local.emit(Effect::Allowance(allowance_ms));
         }
     }
 

@@ -12,8 +12,16 @@ fn data(offset: u64) -> DataState {
         position: Position { epoch, offset },
         is_linked: true,
         is_complete: true,
-        priority: 100,
+        priority: Priority::Fit(100),
     }
+}
+
+/// Returns the replica that a host would promote in place of host 0.
+fn candidate_of(world: &mut World, number: usize) -> Option<NodeId> {
+    let host = &mut world.hosts[number];
+    let now = host.now(world.now).ms;
+    let cx = context!(host.failover, now);
+    host.failover.leader.candidate(shard(0), node(0), &cx)
 }
 
 /// Returns the replica that the Raft leader picks, given these three reports.
@@ -36,9 +44,7 @@ fn chosen(reports: [DataState; 3]) -> Option<usize> {
         let from = node(number);
         world.deliver(4, Event::Received { from, message });
     }
-    let leader = &world.hosts[4];
-    let now = leader.now(world.now).ms;
-    let candidate = leader.failover.candidate(shard(0), node(0), now);
+    let candidate = candidate_of(&mut world, 4);
     candidate.and_then(|candidate| world.number_of(candidate))
 }
 
@@ -47,7 +53,7 @@ fn ranks_by_offset_then_priority_then_id() {
     assert_eq!(chosen([data(5), data(7), data(6)]), Some(2));
     assert_eq!(chosen([data(7), data(7), data(7)]), Some(1));
     let preferred = DataState {
-        priority: 10,
+        priority: Priority::Fit(10),
         ..data(7)
     };
     assert_eq!(chosen([data(7), data(7), preferred]), Some(3));
@@ -57,7 +63,7 @@ fn ranks_by_offset_then_priority_then_id() {
 #[test]
 fn skips_zero_priority_and_incomplete_replicas() {
     let excluded = DataState {
-        priority: 0,
+        priority: Priority::Never,
         ..data(9)
     };
     let incomplete = DataState {
@@ -81,32 +87,23 @@ fn skips_unreachable_replicas() {
     let mut world = healthy_cluster(&[3], 0);
     world.kill(1);
     world.run(world.now + 1000);
-    let host = &world.hosts[2];
-    let now = host.now(world.now).ms;
-    let candidate = host.failover.candidate(shard(0), node(0), now);
+    let candidate = candidate_of(&mut world, 2);
     assert_eq!(candidate, Some(node(2)), "a node can pick itself");
-    world.hosts[2].data.priority = 0;
+    world.hosts[2].data.priority = Priority::Never;
     world.run(world.now + 200);
     let data = world.hosts[2].data;
     world.deliver(2, Event::DataChanged(data));
-    let host = &world.hosts[2];
-    let now = host.now(world.now).ms;
-    assert_eq!(host.failover.candidate(shard(0), node(0), now), None);
+    assert_eq!(candidate_of(&mut world, 2), None);
 }
 
 #[test]
 fn skips_long_disconnected_replicas() {
     let mut world = healthy_cluster(&[2], 1);
-    let candidate = |world: &World| {
-        let witness = &world.hosts[2];
-        let now = witness.now(world.now).ms;
-        witness.failover.candidate(shard(0), node(0), now)
-    };
     world.partition(0, 1);
     world.run(world.now + 15_000);
-    assert_eq!(candidate(&world), Some(node(1)));
+    assert_eq!(candidate_of(&mut world, 2), Some(node(1)));
     world.run(world.now + 6_000);
-    assert_eq!(candidate(&world), None);
+    assert_eq!(candidate_of(&mut world, 2), None);
     world.kill(0);
     world.run(world.now + 3_000);
     assert_eq!(world.primary(0), 0);
@@ -156,7 +153,7 @@ fn voter_does_not_fence_reachable_primary() {
     let is_fenced = |world: &World| {
         let host = &world.hosts[1];
         let ms = host.now(world.now).ms;
-        host.failover.fences.is_fenced(node(0), 0, ms)
+        host.failover.voter.is_fenced(node(0), 0, ms)
     };
     assert!(!is_fenced(&world) && world.serves(0).is_some());
     world.freeze(0);

@@ -154,7 +154,7 @@ fn messages_round_trip() {
             },
             is_linked: true,
             is_complete: true,
-            priority: 100,
+            priority: Priority::Fit(100),
         }),
         suspects: vec![node(1)],
     };
@@ -186,8 +186,7 @@ fn messages_round_trip() {
         }),
         Message::Pong(Pong {
             ping_seq: attempt,
-            lease_ms: None,
-            is_lease_granted: true,
+            granted_ms: Some(LEASE_MS),
             report,
         }),
         Message::Fence(fence),

@@ -79,46 +79,13 @@ fn a_primary_without_a_majority_stops_when_its_lease_ends() {
     assert_eq!(reason(&world, 0), Some(Reason::Unconfirmed));
 }
 
-/// Returns the grants of a voter that has started at time 0, with this lease limit in its log.
-fn restarted_voter(limit_ms: Option<u64>) -> (Grants, LogView) {
-    let mut log_view = healthy_cluster(&[3], 0).hosts[0]
-        .failover
-        .local
-        .log()
-        .expect("a log")
-        .clone();
-    log_view.pending_lease_limit_ms = limit_ms;
-    let mut grants = Grants::new(0);
-    grants.update_log(&log_view, 0);
-    (grants, log_view)
-}
-
-#[test]
-fn a_long_grant_outlasts_a_restart_a_shorter_renewal_and_a_change_of_voters() {
-    let (mut grants, mut log_view) = restarted_voter(Some(1500));
-    assert!(!grants.extend(shard(1), node(1), LEASE_MS, 1649));
-    assert!(grants.extend(shard(1), node(1), 1500, 2000));
-    assert!(grants.extend(shard(1), node(1), LEASE_MS, 2100));
-    assert!(!grants.extend(shard(1), node(2), LEASE_MS, 3649));
-    assert!(grants.extend(shard(1), node(2), LEASE_MS, 3650));
-    log_view.voter_sets.pending.insert(node(3));
-    grants.update_log(&log_view, 5000);
-    assert!(!grants.is_settled(6649) && grants.is_settled(6650));
-}
-
-#[test]
-fn grant_is_exclusive_and_outlasts_lease() {
-    let (mut grants, _) = restarted_voter(None);
-    assert!(
-        !grants.extend(shard(1), node(1), LEASE_MS, 549),
-        "a grant from before the restart may still be valid"
+fn grants(failover: &mut Failover, holder: NodeId, claim: &Claim, ms: u64) -> bool {
+    let (seq, claim, cx) = (
+        SeqNo::default(),
+        Some(claim.clone()),
+        context!(failover, ms),
     );
-    assert!(grants.extend(shard(1), node(1), LEASE_MS, 600));
-    assert!(grants.extend(shard(1), node(1), LEASE_MS, 1000));
-    assert!(!grants.extend(shard(1), node(2), LEASE_MS, 1549));
-    assert!(grants.extend(shard(2), node(2), LEASE_MS, 1549));
-    assert!(!grants.has_expired(node(1), 1549) && grants.has_expired(node(1), 1550));
-    assert!(grants.extend(shard(1), node(2), LEASE_MS, 1550));
+    failover.voter.on_claim(holder, seq, claim, &cx).is_some()
 }
 
 #[test]
@@ -132,31 +99,31 @@ fn grant_requires_matching_primary_and_voters() {
         voters: voters.iter().map(|&number| node(number)).collect(),
         last_failover: None,
     };
-    assert!(
-        host.failover
-            .try_grant(node(0), &claim(0, &[0, 1, 2]), ms)
-            .is_some()
-    );
-    assert!(
-        host.failover
-            .try_grant(node(0), &claim(0, &[0, 1]), ms)
-            .is_none()
-    );
-    assert!(
-        host.failover
-            .try_grant(node(0), &claim(0, &[0, 1, 2, 3]), ms)
-            .is_none()
-    );
-    assert!(
-        host.failover
-            .try_grant(node(0), &claim(1, &[0, 1, 2]), ms)
-            .is_none()
-    );
-    assert!(
-        host.failover
-            .try_grant(node(2), &claim(0, &[0, 1, 2]), ms)
-            .is_none()
-    );
+    assert!(grants(
+        &mut host.failover,
+        node(0),
+        &claim(0, &[0, 1, 2]),
+        ms
+    ));
+    assert!(!grants(&mut host.failover, node(0), &claim(0, &[0, 1]), ms));
+    assert!(!grants(
+        &mut host.failover,
+        node(0),
+        &claim(0, &[0, 1, 2, 3]),
+        ms
+    ));
+    assert!(!grants(
+        &mut host.failover,
+        node(0),
+        &claim(1, &[0, 1, 2]),
+        ms
+    ));
+    assert!(!grants(
+        &mut host.failover,
+        node(2),
+        &claim(0, &[0, 1, 2]),
+        ms
+    ));
 }
 
 #[test]
@@ -173,7 +140,7 @@ fn pending_demotion_blocks_grant() {
         voters: (0..3).map(node).collect(),
         last_failover: None,
     };
-    assert!(host.failover.try_grant(node(0), &claim, ms).is_some());
+    assert!(grants(&mut host.failover, node(0), &claim, ms));
     let mut log_view = host
         .failover
         .local
@@ -182,7 +149,7 @@ fn pending_demotion_blocks_grant() {
         .expect("the log has been published");
     log_view.pending_demotions = BTreeSet::from([node(0)]);
     host.failover.local.set_log(log_view);
-    assert!(host.failover.try_grant(node(0), &claim, ms).is_none());
+    assert!(!grants(&mut host.failover, node(0), &claim, ms));
 }
 
 /// Stops both nodes of a pair and restarts only the primary.
@@ -314,7 +281,7 @@ fn grants_pending_claim_on_release() {
             Effect::Send {
                 to,
                 message: Message::Pong(pong),
-            } => *to == node(2) && pong.is_lease_granted,
+            } => *to == node(2) && pong.granted_ms.is_some(),
             _ => false,
         })
     };

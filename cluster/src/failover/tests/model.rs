@@ -175,7 +175,7 @@ impl World {
         let topology = &self.log[self.hosts[number].applied_index];
         let primary = topology.shards()[&shard].primary;
         let host = &self.hosts[number];
-        let is_planned = candidate == host.node && host.failover.switchovers.proposed().is_some();
+        let is_planned = candidate == host.node && host.failover.replica.proposed().is_some();
         let demotes = (!is_planned).then_some(primary);
         if !is_planned {
             self.check_decision(shard, primary);
@@ -284,9 +284,9 @@ impl World {
         let host = &mut self.hosts[number];
         host.claims_since = host
             .failover
-            .lease
-            .claim(&host.failover.local, &host.failover.history)
-            .and(host.claims_since.or(Some(now)));
+            .primary
+            .can_claim()
+            .then(|| host.claims_since.unwrap_or(now));
         if !self.voter_sets.contains(host.node) {
             return;
         }

@@ -310,7 +310,7 @@ fn abort_fails_after_proposal() {
     let mut world = healthy_cluster(&[2], 1);
     world.request_failover(1);
     world.run_until(500, |world| {
-        world.hosts[1].failover.switchovers.proposed().is_some()
+        world.hosts[1].failover.replica.proposed().is_some()
     });
     world.abort(1);
     assert_eq!(aborted(&world, 1), Some(Err(Refusal::AlreadyProposed)));

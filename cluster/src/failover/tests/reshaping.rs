@@ -56,7 +56,7 @@ fn migration_does_not_prolong_the_pause_of_a_switchover() {
     ] {
         let mut world = healthy_cluster(&[2, 1], 0);
         world.request_failover(1);
-        while world.hosts[1].failover.switchovers.proposed().is_none() && world.now < 5000 {
+        while world.hosts[1].failover.replica.proposed().is_none() && world.now < 5000 {
             world.run(world.now + 1);
         }
         migrate(&mut world, confirmed);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::super::{Event, ShutdownOutcome};
+use super::super::{Event, Priority, ShutdownOutcome};
 use super::healthy_cluster;
 use super::plan::{node, shard};
 use super::world::World;
@@ -44,14 +44,14 @@ fn hands_over_before_shutdown() {
 #[test]
 fn offers_respect_replica_priority() {
     let mut world = healthy_cluster(&[3], 0);
-    world.hosts[2].data.priority = 10;
-    world.hosts[1].data.priority = 0;
+    world.hosts[2].data.priority = Priority::Fit(10);
+    world.hosts[1].data.priority = Priority::Never;
     world.run(world.now + 300);
     let (_, outcome) = shut_down(&mut world, 0, TIMEOUT_MS);
     assert_eq!(outcome, ShutdownOutcome::Replaced(node(2)));
     let mut world = healthy_cluster(&[3], 0);
-    world.hosts[1].data.priority = 0;
-    world.hosts[2].data.priority = 0;
+    world.hosts[1].data.priority = Priority::Never;
+    world.hosts[2].data.priority = Priority::Never;
     world.run(world.now + 300);
     let (took, outcome) = shut_down(&mut world, 0, TIMEOUT_MS);
     let reason = "no replica is in sync and eligible for promotion";
@@ -115,7 +115,7 @@ fn returns_at_once_if_switchover_is_impossible() {
 #[test]
 fn tries_next_replica_if_first_lags() {
     let mut world = healthy_cluster(&[3], 0);
-    world.hosts[1].data.priority = 1;
+    world.hosts[1].data.priority = Priority::Fit(1);
     world.run(world.now + 300);
     world.hosts[1].is_stuck = true;
     world.run(world.now + 1000);

@@ -163,7 +163,7 @@ impl World {
             position: Position::default(),
             is_linked: false,
             is_complete: true,
-            priority: 100,
+            priority: Priority::Fit(100),
         };
         Host {
             node: node(number),

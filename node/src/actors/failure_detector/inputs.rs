@@ -7,7 +7,7 @@ use almandine_catalog::params::{self, Params};
 use almandine_cluster::dataset::{Activity, Observation};
 use almandine_cluster::driver::{DataSource, NodeView};
 use almandine_cluster::failover::{
-    DataState, HealthSample, Now, Settings, ShardSize, Timeout, TwoNodePolicy,
+    HealthSample, Now, Priority, Settings, ShardSize, Timeout, TwoNodePolicy,
 };
 use almandine_cluster::topology::AckMode;
 use almandine_engine::cluster::announced;
@@ -121,10 +121,7 @@ impl DataSource for NodeData<'_> {
             activity: Activity::of(is_linked, is_serving),
             history: &node.journal.history(),
             offset: node.journal.offset(),
-            priority: match node.is_fit() {
-                true => announced::priority(&params),
-                false => DataState::unfit_priority(announced::priority(&params)),
-            },
+            priority: Priority::new(announced::priority(&params), node.is_fit()),
         });
     }
 }

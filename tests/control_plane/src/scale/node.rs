@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use almandine_cluster::bootstrap::LocalData;
 use almandine_cluster::dataset::{Activity, Contents, Observation};
 use almandine_cluster::driver::{DataSource, DetectorDriver, Driver, Host, NodeView};
-use almandine_cluster::failover::{Now, Settings};
+use almandine_cluster::failover::{Now, Priority, Settings};
 use almandine_cluster::id::{NodeId, ShardId};
 use almandine_cluster::machine::{Effect, Machine, NodeOptions};
 use almandine_cluster::replication_ids::{History, Id};
@@ -80,7 +80,7 @@ impl DataSource for Keyless {
             activity: self.1,
             history: &History::new(Id::new(1)),
             offset: 0,
-            priority: 100,
+            priority: Priority::Fit(100),
         });
     }
 }

@@ -36,8 +36,8 @@ fn does_not_accept_data_loss_during_log_replay() {
     fixture.topology = latest;
     fixture.publish_as(false);
     fixture.publish();
-    assert!(!fixture.failover.lease.is_data_accepted());
-    assert!(!fixture.failover.lease.can_claim());
+    assert!(!fixture.failover.primary.is_data_accepted());
+    assert!(!fixture.failover.primary.can_claim());
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn accepts_data_loss_only_after_fresh_pongs() {
             let (from, message) = (node(replica), message.clone());
             fixture.handle(Event::Received { from, message });
         }
-        fixture.failover.lease.is_data_accepted()
+        fixture.failover.primary.is_data_accepted()
     };
     // A delayed ping from before the restart.
     let late = Ping {

@@ -45,7 +45,7 @@ fn data_state(is_complete: bool) -> DataState {
         position: Position::default(),
         is_linked: false,
         is_complete,
-        priority: 100,
+        priority: Priority::Fit(100),
     }
 }
 
@@ -53,8 +53,7 @@ fn data_state(is_complete: bool) -> DataState {
 fn pong(ping_seq: SeqNo, report: Report) -> Message {
     Message::Pong(Pong {
         ping_seq,
-        lease_ms: None,
-        is_lease_granted: false,
+        granted_ms: None,
         report,
     })
 }
@@ -260,7 +259,7 @@ fn replicas_stay_in_sync_when_the_stream_becomes_shorter() {
     fixture.offsets = [40; 3];
     fixture.run(5000);
     assert_eq!(fixture.proposed, []);
-    assert!(!fixture.failover.in_sync.lacks_min_insync());
+    assert!(!fixture.failover.primary.lacks_min_insync());
 }
 
 #[test]

@@ -43,7 +43,7 @@ fn a_successor_that_loads_a_snapshot_neither_serves_nor_gives_up_its_place() {
     assert_eq!(authority, Authority::Denied(Reason::Recovering));
     assert_eq!(fixture.proposed, []);
     fixture.finish_loading(true);
-    assert!(fixture.failover.lease.can_claim());
+    assert!(fixture.failover.primary.can_claim());
 }
 
 #[test]
@@ -96,11 +96,11 @@ fn the_former_primary_stays_out_once_its_successor_has_served() {
         let cycle = fixture.failover.local.seq().number;
         fixture
             .failover
-            .lease
+            .primary
             .record_grant(node(voter), cycle, LEASE_MS);
     }
     fixture.tick();
-    assert!(fixture.failover.lease.is_valid(fixture.now));
+    assert!(fixture.failover.authority().is_valid(fixture.now));
     fixture.finish_loading(false);
     fixture.commit();
     assert_eq!(fixture.in_sync(), [2]);

@@ -130,7 +130,7 @@ fn a_replica_that_min_insync_needs_joins_at_once() {
         assert_eq!(fixture.attempts_within(2000), 0);
         fixture.is_linked[1] = false;
         assert!(fixture.seconds_until(&[2]) <= 1);
-        assert!(!fixture.failover.in_sync.lacks_min_insync());
+        assert!(!fixture.failover.primary.lacks_min_insync());
     }
 }
 

@@ -7,10 +7,11 @@
 //! The comparison also undoes a late switchover. If the successor in an async pair fails after it has logged its promotion,
 //! the primary resumes writes, and the promotion is committed when the successor returns, however much later that is.
 
-use super::{DataState, Detector, LocalView};
+use crate::failover::context::is_recent;
+use crate::failover::{DataState, Detector, LocalView, Priority};
 use crate::id::{NodeId, ShardId};
 use crate::planted::Bug;
-use crate::topology::{AckMode, Shard};
+use crate::topology::AckMode;
 
 /// Interval between proposals of the same promotion.
 const PROPOSAL_MS: u64 = 1000;
@@ -95,20 +96,6 @@ enum Comparison {
     Behind(NodeId, DataState),
 }
 
-/// Returns whether a replica that reports complete `data` has the writes that the shard's mode requires of a successor.
-///
-/// In durable mode the in-sync set decides. In async mode the replica must have completed a sync with the current
-/// primary, and must not be stale.
-pub(super) fn is_recent(shard: &Shard, replica: NodeId, data: DataState) -> bool {
-    match shard.ack_mode {
-        AckMode::Durable => shard.in_sync.contains(&replica),
-        AckMode::Async => {
-            let has_synced = data.position.epoch == shard.epoch || Bug::OutdatedSync.is_planted();
-            has_synced && (!shard.is_stale(replica) || Bug::IgnoredStaleness.is_planted())
-        }
-    }
-}
-
 fn compare(
     id: ShardId,
     data: DataState,
@@ -131,7 +118,7 @@ fn compare(
         match detector.data_in_pong_after(node, after_cycle) {
             Some(Some(theirs)) if theirs.is_complete && (is_durable || !is_down) => {
                 has_second_copy = true;
-                let may_serve = node == shard.primary || theirs.priority > 0;
+                let may_serve = node == shard.primary || theirs.priority != Priority::Never;
                 let best_offset = best.map_or(data, |(_, best)| best).position.offset;
                 // A successor that has not served yet is still in the epoch of its predecessor.
                 let is_predecessor =

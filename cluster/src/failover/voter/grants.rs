@@ -7,8 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::lease_length::with_drift;
-use super::{Claim, Failover, LEASE_MAX_MS, LEASE_MS, LogView, Message, Pong, SeqNo, VoterSets};
+use super::fences::Fences;
+use super::lease_length::{grant_length_ms, with_drift};
+use crate::failover::{
+    Claim, Context, LEASE_MAX_MS, LEASE_MS, LogView, Message, Pong, SeqNo, VoterSets,
+};
 use crate::id::{NodeId, ShardId};
 use crate::planted::Bug;
 use crate::topology::Role;
@@ -25,6 +28,13 @@ struct PendingClaim {
     seq: SeqNo,
     claim: Claim,
     at: u64,
+}
+
+/// A voter's late grant of the claim that this node has made in a ping cycle.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::failover) struct OwnGrant {
+    pub(in crate::failover) cycle: u64,
+    pub(in crate::failover) granted_ms: u64,
 }
 
 /// A voter's active grants and pending claims.
@@ -152,24 +162,6 @@ impl Grants {
             self.pending.remove(&holder);
         }
     }
-}
-
-impl Failover {
-    /// Handles the claim in a node's latest ping. Returns the length of the grant, if there is one.
-    pub(super) fn on_claim(
-        &mut self,
-        from: NodeId,
-        seq: SeqNo,
-        claim: Option<Claim>,
-        now: u64,
-    ) -> Option<u64> {
-        let shard = claim.as_ref().map(|claim| claim.shard);
-        let is_primary = self.local.shard_of_primary(from).is_some();
-        self.detector
-            .record_claim(from, is_primary, shard.is_some(), now);
-        self.grants.release(from, shard);
-        self.grant_or_queue(from, seq, claim?, now)
-    }
 
     /// Grants a claim and returns the length, or queues it until it can be granted or a newer one arrives.
     pub(super) fn grant_or_queue(
@@ -177,69 +169,146 @@ impl Failover {
         holder: NodeId,
         seq: SeqNo,
         claim: Claim,
-        now: u64,
+        fences: &Fences,
+        cx: &Context<'_>,
     ) -> Option<u64> {
-        let granted_ms = self.try_grant(holder, &claim, now);
-        let at = now;
+        let granted_ms = self.try_grant(holder, &claim, fences, cx);
+        let at = cx.now;
         let pending = PendingClaim { seq, claim, at };
         match granted_ms {
-            Some(_) => self.grants.pending.remove(&holder),
-            None => self.grants.pending.insert(holder, pending),
+            Some(_) => self.pending.remove(&holder),
+            None => self.pending.insert(holder, pending),
         };
         granted_ms
     }
 
     /// Retries pending claims. A lease runs from when it was claimed, so a late grant is as safe as a delayed pong.
-    pub(super) fn retry_pending_claims(&mut self, now: u64) {
-        for (holder, pending) in std::mem::take(&mut self.grants.pending) {
-            if now >= pending.at + LEASE_MS {
+    /// Returns the grant to this node, if there is one.
+    pub(super) fn retry_pending_claims(
+        &mut self,
+        fences: &Fences,
+        cx: &mut Context<'_>,
+    ) -> Option<OwnGrant> {
+        let mut own = None;
+        for (holder, pending) in std::mem::take(&mut self.pending) {
+            if cx.now >= pending.at + LEASE_MS {
                 continue;
             }
-            let Some(granted_ms) = self.try_grant(holder, &pending.claim, now) else {
-                self.grants.pending.insert(holder, pending);
+            let Some(granted_ms) = self.try_grant(holder, &pending.claim, fences, cx) else {
+                self.pending.insert(holder, pending);
                 continue;
             };
-            if holder == self.local.id() {
-                self.lease
-                    .record_grant(holder, pending.seq.number, granted_ms);
+            if holder == cx.local.id() {
+                own = Some(OwnGrant {
+                    cycle: pending.seq.number,
+                    granted_ms,
+                });
             } else {
-                let pong = Pong::new(pending.seq, Some(granted_ms), self.report());
-                self.local.send(holder, Message::Pong(pong));
+                let pong = Pong {
+                    ping_seq: pending.seq,
+                    granted_ms: Some(granted_ms),
+                    report: cx.report(),
+                };
+                cx.local.send(holder, Message::Pong(pong));
             }
         }
+        own
     }
 
     /// Extends the lease if this node is a voter and the claim is valid. Returns the length of the grant.
-    pub(super) fn try_grant(&mut self, holder: NodeId, claim: &Claim, now: u64) -> Option<u64> {
-        let log_view = self.local.log()?;
+    fn try_grant(
+        &mut self,
+        holder: NodeId,
+        claim: &Claim,
+        fences: &Fences,
+        cx: &Context<'_>,
+    ) -> Option<u64> {
+        let now = cx.now;
+        let log_view = cx.local.log()?;
         let voter_sets = &log_view.voter_sets;
         let is_primary = log_view.topology.role(holder) == Some(Role::Primary(claim.shard));
-        let epoch = self.local.shard(claim.shard).map_or(0, |shard| shard.epoch);
+        let epoch = cx.local.shard(claim.shard).map_or(0, |shard| shard.epoch);
         let has_same_voters = voter_sets.pending.iter().eq(&claim.voters);
         // A committed promotion is in the log of at least one voter of every quorum. That voter must refuse, even if a
         // restart erased its promise not to renew the lease and it does not know yet that the entry is committed.
         let may_be_demoted = log_view.pending_demotions.contains(&holder);
         // A suspected holder would not receive the grant anyway.
-        let is_possible = voter_sets.contains(self.local.id())
+        let is_possible = voter_sets.contains(cx.local.id())
             && is_primary
             && has_same_voters
             && !may_be_demoted
-            && !self.detector.suspects_node(holder)
-            && !self.fences.is_fenced(holder, epoch, now);
-        let length_ms = self.grant_length_ms(holder);
-        let is_granted = is_possible && self.grants.extend(claim.shard, holder, length_ms, now);
+            && !cx.detector.suspects_node(holder)
+            && !fences.is_fenced(holder, epoch, now);
+        let length_ms = grant_length_ms(holder, cx);
+        let is_granted = is_possible && self.extend(claim.shard, holder, length_ms, now);
         if is_granted {
             assert!(
-                self.grants.expires_at(holder) > Some(now + length_ms)
-                    || Bug::ShortGrant.is_planted(),
+                self.expires_at(holder) > Some(now + length_ms) || Bug::ShortGrant.is_planted(),
                 "a voter remembers a grant for longer than the primary relies on it"
             );
             assert_eq!(
-                self.local.shard(claim.shard).map(|shard| shard.primary),
+                cx.local.shard(claim.shard).map(|shard| shard.primary),
                 Some(holder),
                 "a voter grants a lease only to the primary in its log"
             );
         }
         is_granted.then_some(length_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::failover::TwoNodePolicy;
+    use crate::failover::tests::plan::{ClusterShape, build_topology, node, shard};
+
+    /// Returns the grants of a voter that has started at time 0, with this lease limit in its log.
+    fn restarted_voter(limit_ms: Option<u64>) -> (Grants, LogView) {
+        let (topology, _) = build_topology(&ClusterShape {
+            shards: vec![3],
+            witnesses: 0,
+            policy: TwoNodePolicy::PrimarySurvives,
+        });
+        let log_view = LogView {
+            topology: Arc::new(topology),
+            voter_sets: VoterSets::settled((0..3).map(node)),
+            leader: None,
+            is_current: true,
+            pending_demotions: BTreeSet::new(),
+            pending_lease_limit_ms: limit_ms,
+        };
+        let mut grants = Grants::new(0);
+        grants.update_log(&log_view, 0);
+        (grants, log_view)
+    }
+
+    #[test]
+    fn a_long_grant_outlasts_a_restart_a_shorter_renewal_and_a_change_of_voters() {
+        let (mut grants, mut log_view) = restarted_voter(Some(1500));
+        assert!(!grants.extend(shard(1), node(1), LEASE_MS, 1649));
+        assert!(grants.extend(shard(1), node(1), 1500, 2000));
+        assert!(grants.extend(shard(1), node(1), LEASE_MS, 2100));
+        assert!(!grants.extend(shard(1), node(2), LEASE_MS, 3649));
+        assert!(grants.extend(shard(1), node(2), LEASE_MS, 3650));
+        log_view.voter_sets.pending.insert(node(3));
+        grants.update_log(&log_view, 5000);
+        assert!(!grants.is_settled(6649) && grants.is_settled(6650));
+    }
+
+    #[test]
+    fn grant_is_exclusive_and_outlasts_lease() {
+        let (mut grants, _) = restarted_voter(None);
+        assert!(
+            !grants.extend(shard(1), node(1), LEASE_MS, 549),
+            "a grant from before the restart may still be valid"
+        );
+        assert!(grants.extend(shard(1), node(1), LEASE_MS, 600));
+        assert!(grants.extend(shard(1), node(1), LEASE_MS, 1000));
+        assert!(!grants.extend(shard(1), node(2), LEASE_MS, 1549));
+        assert!(grants.extend(shard(2), node(2), LEASE_MS, 1549));
+        assert!(!grants.has_expired(node(1), 1549) && grants.has_expired(node(1), 1550));
+        assert!(grants.extend(shard(1), node(2), LEASE_MS, 1550));
     }
 }

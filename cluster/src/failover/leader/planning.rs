@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Effect, Failover, LocalView, Message, Now, SwitchoverMessage};
+use super::orphans::is_healthy_replica;
+use super::region_delay::is_in_lost_region;
+use crate::failover::{Context, Effect, LocalView, Message, Now};
 use crate::id::NodeId;
 use crate::location::Location;
 use crate::planner::{self, Health, NodeFacts};
@@ -69,29 +71,29 @@ impl Planning {
             .is_some_and(|(basis, at)| basis == topology.plan_basis() && now < at + RETRY_MS);
         now >= *self.leader_since.get_or_insert(now) + SETTLE_MS && !is_waiting
     }
-}
 
-impl Failover {
-    pub(super) fn run_planner(&mut self, now: Now) {
-        let is_due = now.ms >= self.planning.next_run_at;
-        let Some(view) = self.local.log().filter(|_| is_due) else {
-            return;
+    /// Returns the replicas that should take over from their draining primaries.
+    pub(super) fn run(&mut self, now: Now, cx: &mut Context<'_>) -> Vec<NodeId> {
+        let is_due = now.ms >= self.next_run_at;
+        let Some(view) = cx.local.log().filter(|_| is_due) else {
+            return Vec::new();
         };
         let topology = view.topology.clone();
         let Some(goal) = topology.goal() else {
-            return self.planning.stop();
+            self.stop();
+            return Vec::new();
         };
-        self.planning.next_run_at = now.ms + INTERVAL_MS;
-        if let Some(leader) = view.leader.filter(|&it| it != self.local.id())
-            && self.misses_replica()
+        self.next_run_at = now.ms + INTERVAL_MS;
+        if let Some(leader) = view.leader.filter(|&it| it != cx.local.id())
+            && misses_replica(cx)
         {
-            let message = Message::WriteQuorum(self.local.settings().write_quorum());
-            self.local.send(leader, message);
+            let message = Message::WriteQuorum(cx.local.settings().write_quorum());
+            cx.local.send(leader, message);
         }
-        if !self.planning.prepare(&topology, &self.local, now.ms) {
-            return;
+        if !self.prepare(&topology, cx.local, now.ms) {
+            return Vec::new();
         }
-        let mut plan = self.plan(&topology, goal, now);
+        let mut plan = self.plan(&topology, goal, now, cx);
         if goal.is_paused {
             plan = planner::Plan {
                 report: plan.report,
@@ -100,90 +102,70 @@ impl Failover {
         }
         if !plan.steps.is_empty() || plan.report != goal.report {
             let basis = topology.plan_basis();
-            self.planning.proposed = Some((basis, now.ms));
+            self.proposed = Some((basis, now.ms));
             let change = GoalChange::Advance {
                 basis,
                 steps: plan.steps,
                 report: plan.report,
             };
-            self.local.propose(Change::Goal {
+            cx.local.propose(Change::Goal {
                 change,
                 at_ms: now.unix_ms,
             });
         }
         for node in plan.removals.into_iter().take(REMOVALS_MAX) {
-            self.local.emit(Effect::Remove(node));
+            cx.local.emit(Effect::Remove(node));
         }
-        for replica in plan.promotions {
-            match replica == self.local.id() {
-                true => self.on_drain_request(now.ms),
-                false => self
-                    .local
-                    .send(replica, Message::Switchover(SwitchoverMessage::Drain)),
-            }
-        }
+        plan.promotions
     }
 
-    fn plan(&mut self, topology: &Topology, goal: &Goal, now: Now) -> planner::Plan {
-        let failed: BTreeMap<NodeId, u64> = self.detector.failed(now.ms).collect();
-        let known = &self.planning.starting_since;
+    fn plan(
+        &mut self,
+        topology: &Topology,
+        goal: &Goal,
+        now: Now,
+        cx: &Context<'_>,
+    ) -> planner::Plan {
+        let failed: BTreeMap<NodeId, u64> = cx.detector.failed(now.ms).collect();
+        let known = &self.starting_since;
         let since = |node| known.get(&node).copied().unwrap_or(now.ms);
         let starting = topology
             .members()
             .keys()
-            .filter(|&&it| self.health_of(it, now.ms) == Health::Starting);
-        self.planning.starting_since = starting.map(|&node| (node, since(node))).collect();
-        let starting = &self.planning.starting_since;
-        let quorums = &self.planning.write_quorums;
-        let own_quorum = self.local.settings().write_quorum();
+            .filter(|&&it| self.health_of(it, cx) == Health::Starting);
+        self.starting_since = starting.map(|&node| (node, since(node))).collect();
+        let starting = &self.starting_since;
+        let quorums = &self.write_quorums;
+        let own_quorum = cx.local.settings().write_quorum();
         planner::plan(topology, goal, now.unix_ms, |node| NodeFacts {
             health: failed.get(&node).map_or_else(
-                || self.health_of(node, now.ms),
+                || self.health_of(node, cx),
                 |&for_ms| Health::Down { for_ms },
             ),
-            location: self.local.location(node).unwrap_or(Location::UNSPECIFIED),
-            is_in_lost_region: failed.contains_key(&node) && self.is_in_lost_region(node),
-            is_at_home: self.local.is_at_home(node),
-            is_voter: self.local.is_voter(node),
-            has_unowned_keys: topology.is_primary(node)
-                && self.status_of(node, now.ms).has_keys_at_risk,
-            is_saving: self.is_healthy_replica(node)
-                && self.status_of(node, now.ms).has_keys_at_risk,
+            location: cx.local.location(node).unwrap_or(Location::UNSPECIFIED),
+            is_in_lost_region: failed.contains_key(&node) && is_in_lost_region(node, cx),
+            is_at_home: cx.local.is_at_home(node),
+            is_voter: cx.local.is_voter(node),
+            has_unowned_keys: topology.is_primary(node) && cx.status_of(node).has_keys_at_risk,
+            is_saving: is_healthy_replica(node, cx) && cx.status_of(node).has_keys_at_risk,
             starting_ms: starting.get(&node).map_or(0, |since| now.ms - since),
             // Only a primary that misses a replica reports its own.
             write_quorum: quorums.get(&node).copied().unwrap_or(own_quorum),
-            is_promotable: self.reported_data(node).is_some_and(|data| data.is_fit()),
+            is_promotable: cx.reported_data(node).is_some_and(|data| data.is_fit()),
         })
     }
 
-    fn misses_replica(&self) -> bool {
-        let is_missing = |node| self.detector.verdict(node) != Verdict::Reachable;
-        let shard = self.local.primary_shard();
-        shard.is_some_and(|shard| self.local.replicas(shard).any(is_missing))
-    }
-
-    /// Whether this node has keys that the planner would destroy by giving it slots, or by removing the node that has
-    /// them on disk.
-    pub(super) fn has_keys_at_risk(&self) -> bool {
-        let is_at_risk = match self.local.primary_shard() {
-            Some(shard) => self.health.holds_keys && !self.local.holds_data(shard),
-            None => self.health.lacks_snapshot,
-        };
-        let goal = self.local.topology().and_then(|topology| topology.goal());
-        is_at_risk && goal.is_some()
-    }
-
-    fn health_of(&self, node: NodeId, now: u64) -> Health {
-        if self.detector.verdict(node) != Verdict::Reachable {
+    fn health_of(&self, node: NodeId, cx: &Context<'_>) -> Health {
+        if cx.detector.verdict(node) != Verdict::Reachable {
             return Health::Down { for_ms: 0 };
         }
-        let role = self.planning.roles.get(&node);
-        let is_ready = match role.filter(|&&(_, since)| now >= since + SETTLE_MS) {
-            Some(&(Role::Primary(shard), _)) => self.is_served(shard, now),
+        let role = self.roles.get(&node);
+        let is_ready = match role.filter(|&&(_, since)| cx.now >= since + SETTLE_MS) {
+            Some(&(Role::Primary(shard), _)) => cx.is_served(shard),
             Some(&(Role::Replica(shard), _)) => {
-                let shard = self.local.shard(shard);
-                self.is_healthy_replica(node)
-                    && !self.status_of(node, now).has_keys_at_risk
+                let shard = cx.local.shard(shard);
+                is_healthy_replica(node, cx)
+                    && !cx.status_of(node).has_keys_at_risk
                     && shard.is_some_and(|shard| shard.may_promote(node))
             }
             Some((Role::Witness, _)) | None => false,
@@ -194,4 +176,10 @@ impl Failover {
             Health::Starting
         }
     }
+}
+
+fn misses_replica(cx: &Context<'_>) -> bool {
+    let is_missing = |node| cx.detector.verdict(node) != Verdict::Reachable;
+    let shard = cx.local.primary_shard();
+    shard.is_some_and(|shard| cx.local.replicas(shard).any(is_missing))
 }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   primary                                 replica
-//!   Offered, resent every 100 ms ─────────▶ requests a pause, catches up, proposes (switchover.rs)
+//!   Offered, resent every 100 ms ─────────▶ requests a pause, catches up, proposes (replica/switchover.rs)
 //!     └── no request within 2 s, or cancelled: try the next replica
 //!   a replica has the data but is not in the in-sync set yet: wait for it
 //!   demoted and replicating from the new primary ──▶ ShutdownReady
@@ -14,11 +14,10 @@
 
 use std::collections::BTreeSet;
 
-use super::detector::PingKind;
-use super::standing::Stop;
-use super::{
-    Detector, Effect, Failover, LocalView, Message, Now, RETRY_MS, SeqNo, SwitchoverMessage,
-    WritePause,
+use super::pause::WritePause;
+use crate::failover::standing::Stop;
+use crate::failover::{
+    Context, Detector, Effect, LocalView, Message, Priority, RETRY_MS, SeqNo, SwitchoverMessage,
 };
 use crate::id::{NodeId, ShardId};
 
@@ -81,61 +80,6 @@ pub(super) struct Shutdown {
     announcement: Option<Announcement>,
 }
 
-impl Failover {
-    pub(super) fn prepare_shutdown(&mut self, timeout_ms: u64, now: Now) {
-        self.shutdown.prepare(timeout_ms, now.ms, &mut self.local);
-        // The primary should learn at once that this replica is no successor any more.
-        self.ping(PingKind::Urgent, now);
-    }
-
-    pub(super) fn announce_stop(&mut self, offset: u64, now: Now) {
-        let shard = self.local.shard_with_data(self.local.id());
-        let has_replica = shard.is_some_and(|id| self.local.replicas(id).next().is_some());
-        if !has_replica || !self.local.can_lose_voter() {
-            let outcome = ShutdownOutcome::Announced;
-            return self.local.emit(Effect::ShutdownReady(outcome));
-        }
-        let seq = self.local.seq();
-        self.shutdown.stop = Some(Stop {
-            incarnation: seq.incarnation,
-            offset,
-        });
-        self.shutdown.announcement = Some(Announcement {
-            cycle: seq.number,
-            deadline: now.ms + ANNOUNCE_MS,
-        });
-        self.ping(PingKind::Urgent, now);
-    }
-
-    pub(super) fn check_shutdown(&mut self, now: u64) {
-        if let Some(shard) = self.shutdown.switchover.as_ref().map(|it| it.shard) {
-            // Without files, even a harmful successor keeps more than a stop would.
-            let is_harmful =
-                |node: &NodeId| self.standing_of(*node, now).is_harmful && !self.health.is_diskless;
-            let harmful = BTreeSet::from_iter(self.local.replicas(shard).filter(is_harmful));
-            let (local, detector) = (&mut self.local, &self.detector);
-            self.shutdown
-                .check(now, &harmful, local, detector, &self.pause);
-        }
-        if (self.shutdown.announcement).is_some_and(|it| self.is_announced(it, now)) {
-            self.shutdown.announcement = None;
-            let outcome = ShutdownOutcome::Announced;
-            self.local.emit(Effect::ShutdownReady(outcome));
-        }
-    }
-
-    fn is_announced(&self, announcement: Announcement, now: u64) -> bool {
-        let shard = self.local.primary_shard().into_iter();
-        let replicas = shard.flat_map(|id| self.local.replicas(id));
-        let mut peers = self.local.voters().chain(replicas);
-        let is_informed = |node| {
-            let reply = self.detector.data_in_pong_after(node, announcement.cycle);
-            reply.is_some() || !self.detector.has_link(node)
-        };
-        now >= announcement.deadline || peers.all(is_informed)
-    }
-}
-
 impl Shutdown {
     /// Whether the node is shutting down.
     pub(super) fn is_requested(&self) -> bool {
@@ -146,7 +90,7 @@ impl Shutdown {
         self.stop
     }
 
-    fn prepare(&mut self, timeout_ms: u64, now: u64, local: &mut LocalView) {
+    pub(super) fn prepare(&mut self, timeout_ms: u64, now: u64, local: &mut LocalView) {
         self.is_requested = true;
         let Some(shard) = local.shard_with_data(local.id()) else {
             return local.emit(Effect::ShutdownReady(ShutdownOutcome::NotNeeded));
@@ -176,14 +120,8 @@ impl Shutdown {
         self.switchover.as_ref().map(|switchover| switchover.offer) == Some(offer)
     }
 
-    fn check(
-        &mut self,
-        now: u64,
-        harmful: &BTreeSet<NodeId>,
-        local: &mut LocalView,
-        detector: &Detector,
-        pause: &WritePause,
-    ) {
+    fn check_switchover(&mut self, pause: &WritePause, cx: &mut Context<'_>) {
+        let (now, local) = (cx.now, &*cx.local);
         let Some(switchover) = &mut self.switchover else {
             return;
         };
@@ -195,12 +133,42 @@ impl Shutdown {
         } else if pause.is_active() {
             None
         } else {
-            let failure = switchover.offer(now, harmful, local, detector);
+            let failure = switchover.offer(cx);
             failure.map(ShutdownOutcome::Failed)
         };
         if let Some(outcome) = outcome {
             self.switchover = None;
-            local.emit(Effect::ShutdownReady(outcome));
+            cx.local.emit(Effect::ShutdownReady(outcome));
+        }
+    }
+
+    /// Returns whether there are peers to tell.
+    pub(super) fn announce_stop(&mut self, offset: u64, cx: &mut Context<'_>) -> bool {
+        let shard = cx.local.shard_with_data(cx.local.id());
+        let has_replica = shard.is_some_and(|id| cx.local.replicas(id).next().is_some());
+        if !has_replica || !cx.local.can_lose_voter() {
+            let outcome = ShutdownOutcome::Announced;
+            cx.local.emit(Effect::ShutdownReady(outcome));
+            return false;
+        }
+        let seq = cx.local.seq();
+        self.stop = Some(Stop {
+            incarnation: seq.incarnation,
+            offset,
+        });
+        self.announcement = Some(Announcement {
+            cycle: seq.number,
+            deadline: cx.now + ANNOUNCE_MS,
+        });
+        true
+    }
+
+    pub(super) fn check(&mut self, pause: &WritePause, cx: &mut Context<'_>) {
+        self.check_switchover(pause, cx);
+        if (self.announcement).is_some_and(|it| is_announced(it, cx)) {
+            self.announcement = None;
+            let outcome = ShutdownOutcome::Announced;
+            cx.local.emit(Effect::ShutdownReady(outcome));
         }
     }
 }
@@ -217,21 +185,19 @@ impl ShutdownSwitchover {
     }
 
     /// Offers the role to a replica. Returns the reason if the switchover has failed.
-    fn offer(
-        &mut self,
-        now: u64,
-        harmful: &BTreeSet<NodeId>,
-        local: &mut LocalView,
-        detector: &Detector,
-    ) -> Option<&'static str> {
+    fn offer(&mut self, cx: &mut Context<'_>) -> Option<&'static str> {
+        let (now, local, detector) = (cx.now, &*cx.local, cx.detector);
         if !detector.reaches_quorum(local) {
             return Some("no quorum is reachable, so a promotion cannot be committed");
         }
         let shard = local.shard(self.shard)?;
         if self.offered.is_empty() || now >= self.offered_at + OFFER_MS {
             let mut candidates = self.candidates(now, local, detector);
-            let has_harmful = candidates.iter().any(|node| harmful.contains(node));
-            candidates.retain(|node| !harmful.contains(node));
+            // Without files, even a harmful successor keeps more than a stop would.
+            let is_harmful =
+                |node: &NodeId| cx.standing_of(*node).is_harmful && !local.health().is_diskless;
+            let has_harmful = candidates.iter().any(is_harmful);
+            candidates.retain(|node| !is_harmful(node));
             let Some(&successor) = candidates.iter().find(|&&node| shard.may_promote(node)) else {
                 // Any candidate only needs to be added to the in-sync set, as after its restart.
                 let is_waiting = !candidates.is_empty()
@@ -252,7 +218,8 @@ impl ShutdownSwitchover {
                 offer: self.offer,
                 epoch: shard.epoch,
             };
-            local.send(*self.offered.last()?, Message::Switchover(offered));
+            cx.local
+                .send(*self.offered.last()?, Message::Switchover(offered));
         }
         None
     }
@@ -262,7 +229,7 @@ impl ShutdownSwitchover {
         now < self.started_at + HEARTBEAT_WAIT_MS
             && local.replicas(self.shard).any(|node| {
                 let data = detector.report(node).and_then(|report| report.data);
-                detector.has_link(node) && data.is_none_or(|data| data.priority > 0)
+                detector.has_link(node) && data.is_none_or(|data| data.priority != Priority::Never)
             })
     }
 
@@ -293,4 +260,15 @@ impl ShutdownSwitchover {
             (true, false) => "no replica completed the switchover",
         }
     }
+}
+
+fn is_announced(announcement: Announcement, cx: &Context<'_>) -> bool {
+    let shard = cx.local.primary_shard().into_iter();
+    let replicas = shard.flat_map(|id| cx.local.replicas(id));
+    let mut peers = cx.local.voters().chain(replicas);
+    let is_informed = |node| {
+        let reply = cx.detector.data_in_pong_after(node, announcement.cycle);
+        reply.is_some() || !cx.detector.has_link(node)
+    };
+    cx.now >= announcement.deadline || peers.all(is_informed)
 }

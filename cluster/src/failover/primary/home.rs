@@ -3,7 +3,7 @@
 //! ```text
 //!   primary in another region                      replica in the home region
 //!   the replica has been ready for long enough
-//!   MoveHome, resent every 200 ms ───────────────▶ requests a pause, catches up, proposes (switchover.rs)
+//!   MoveHome, resent every 200 ms ───────────────▶ requests a pause, catches up, proposes (replica/switchover.rs)
 //! ```
 //!
 //! A move is *ordered* if the shard is new or an operator has changed the setting, and then starts as soon as a replica
@@ -16,11 +16,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-
-use super::restart::is_recent;
-use super::switchover::Requester;
-use super::{Cause, DataState, Failover, Message, Stage};
+use super::pause::WritePause;
+use crate::failover::context::is_recent;
+use crate::failover::{Cause, Context, DataState, Message, MoveHome};
 use crate::id::{NodeId, ShardId};
 use crate::topology::Shard;
 use crate::view::{HomeWait, Verdict};
@@ -38,24 +36,6 @@ const FORGET_MS: u64 = 6 * 3_600_000;
 const DOUBLINGS_MAX: u32 = 6;
 /// A shorter suspicion by this node alone comes from lost packets. It must not postpone the return again and again.
 const HICCUP_MS: u64 = 2000;
-
-/// A primary asks a replica in the home region to take over. It has [named fields](crate::named_fields).
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct MoveHome {
-    pub(super) epoch: u64,
-    pub(super) is_ordered: bool,
-}
-
-impl MoveHome {
-    fn reason(self) -> &'static str {
-        if self.is_ordered {
-            "planned move to the home region"
-        } else {
-            "return to the home region, which has been healthy for cluster-region-return-delay"
-        }
-    }
-}
 
 /// What this node knows about its shard's way home.
 #[derive(Debug, Default)]
@@ -120,66 +100,47 @@ impl Home {
     pub(super) fn wait(&self) -> Option<HomeWait> {
         self.wait
     }
-}
 
-impl Failover {
-    pub(super) fn check_home(&mut self, now: u64) {
-        self.home.wait = None;
-        let Some((id, primary)) = self.local.shard_and_primary() else {
+    pub(super) fn check(&mut self, pause: &WritePause, cx: &mut Context<'_>) {
+        self.wait = None;
+        let Some((id, primary)) = cx.local.shard_and_primary() else {
             return;
         };
-        let is_primary = primary == self.local.id();
-        self.home.has_been_replica |= !is_primary;
-        let is_away = self.local.home_region().is_some() && !self.local.is_at_home(primary);
+        let is_primary = primary == cx.local.id();
+        self.has_been_replica |= !is_primary;
+        let is_away = cx.local.home_region().is_some() && !cx.local.is_at_home(primary);
         if !is_away {
-            self.home.is_ordered = false;
+            self.is_ordered = false;
         } else {
-            self.count_failures(id, now);
+            self.count_failures(id, cx);
         }
-        if is_away && is_primary && self.local.holds_data(id) {
-            self.update_ready_replicas(id, now);
-            self.home.wait = Some(self.move_home(id, now));
+        if is_away && is_primary && cx.local.holds_data(id) {
+            self.update_ready_replicas(id, cx);
+            self.wait = Some(self.move_home(id, pause, cx));
         } else {
-            self.home.ready.clear();
-            self.home.request_at = 0;
+            self.ready.clear();
+            self.request_at = 0;
         }
     }
 
-    fn count_failures(&mut self, id: ShardId, now: u64) {
+    fn count_failures(&mut self, id: ShardId, cx: &Context<'_>) {
         // A primary that has stepped down, or has restarted at once, was never down for long.
-        let last = self.history.latest(id);
+        let last = cx.history.latest(id);
         let departure =
-            last.filter(|it| it.cause == Cause::Automatic && self.local.is_at_home(it.from));
-        let new_departure = departure.filter(|it| it.epoch > self.home.counted_epoch);
+            last.filter(|it| it.cause == Cause::Automatic && cx.local.is_at_home(it.from));
+        let new_departure = departure.filter(|it| it.epoch > self.counted_epoch);
         if let Some(failover) = new_departure {
-            self.home.counted_epoch = failover.epoch;
+            self.counted_epoch = failover.epoch;
         }
-        if new_departure.is_some() || self.is_home_down(id, now) {
-            self.home.failures.record_outage(now);
-        }
-    }
-
-    fn replicas_at_home(&self, id: ShardId) -> impl Iterator<Item = NodeId> {
-        let replicas = self.local.replicas(id);
-        replicas.filter(|&node| self.local.is_at_home(node))
-    }
-
-    fn is_home_down(&self, id: ShardId, now: u64) -> bool {
-        let mut replicas = self.replicas_at_home(id).peekable();
-        replicas.peek().is_some() && replicas.all(|node| self.is_down(node, now))
-    }
-
-    fn is_down(&self, node: NodeId, now: u64) -> bool {
-        match self.detector.verdict(node) {
-            Verdict::Reachable => false,
-            Verdict::Suspected => now >= self.detector.verdict_at(node) + HICCUP_MS,
-            Verdict::Failed => true,
+        if new_departure.is_some() || is_home_down(id, cx) {
+            self.failures.record_outage(cx.now);
         }
     }
 
-    fn update_ready_replicas(&mut self, id: ShardId, now: u64) {
-        let earlier = std::mem::take(&mut self.home.ready);
-        let (Some(shard), Some(own)) = (self.local.shard(id), self.local.data()) else {
+    fn update_ready_replicas(&mut self, id: ShardId, cx: &Context<'_>) {
+        let now = cx.now;
+        let earlier = std::mem::take(&mut self.ready);
+        let (Some(shard), Some(own)) = (cx.local.shard(id), cx.local.data()) else {
             return;
         };
         let fresh = Readiness {
@@ -187,44 +148,37 @@ impl Failover {
             target: own.position.offset,
             target_at: now,
         };
-        let ready = self.replicas_at_home(id).filter_map(|node| {
-            let data = self.successor_data(shard, node, now)?;
+        let ready = replicas_at_home(id, cx).filter_map(|node| {
+            let data = successor_data(shard, node, cx)?;
             let known = earlier.get(&node).copied().unwrap_or(fresh);
             if data.position.offset >= known.target {
                 let since = known.since;
                 return Some((node, Readiness { since, ..fresh }));
             }
-            let lag_max_ms = LAG_MAX_MS + self.detector.allowance_ms(node);
+            let lag_max_ms = LAG_MAX_MS + cx.detector.allowance_ms(node);
             (now < known.target_at + lag_max_ms).then_some((node, known))
         });
-        self.home.ready = ready.collect();
-    }
-
-    /// Returns the report of a replica if nothing in it speaks against a planned promotion.
-    fn successor_data(&self, shard: &Shard, node: NodeId, now: u64) -> Option<DataState> {
-        let data = self.reported_data(node)?;
-        let is_healthy = !self.is_down(node, now) && self.status_of(node, now).impairment.is_none();
-        let is_in_sync = data.is_linked && data.is_complete && is_recent(shard, node, data);
-        (is_healthy && is_in_sync && data.is_fit()).then_some(data)
+        self.ready = ready.collect();
     }
 
     /// Sends the request if it is due.
-    fn move_home(&mut self, id: ShardId, now: u64) -> HomeWait {
-        let is_new_shard = self.local.seq().incarnation == 1 && !self.home.has_been_replica;
-        let is_ordered = self.home.is_ordered || is_new_shard;
-        let wait_ms = match self.local.settings().region_return_delay_ms {
+    fn move_home(&mut self, id: ShardId, pause: &WritePause, cx: &mut Context<'_>) -> HomeWait {
+        let now = cx.now;
+        let is_new_shard = cx.local.seq().incarnation == 1 && !self.has_been_replica;
+        let is_ordered = self.is_ordered || is_new_shard;
+        let wait_ms = match cx.local.settings().region_return_delay_ms {
             _ if is_ordered => 0,
-            Some(delay_ms) => self.home.failures.prolong(delay_ms, now),
+            Some(delay_ms) => self.failures.prolong(delay_ms, now),
             None => return HomeWait::Operator,
         };
-        if self.pause.is_active() {
+        if pause.is_active() {
             // If this node is still the primary after the pause, the switchover has failed.
-            self.home.request_at = now + RETRY_MS;
+            self.request_at = now + RETRY_MS;
             return HomeWait::Switchover;
         }
-        let ranked = self.home.ready.iter().map(|(&node, readiness)| {
+        let ranked = self.ready.iter().map(|(&node, readiness)| {
             let left_ms = readiness.since.saturating_add(wait_ms).saturating_sub(now);
-            let data = self.reported_data(node);
+            let data = cx.reported_data(node);
             let rank = data.map(|it| (it.priority, Reverse(it.position.offset)));
             (left_ms, rank, node)
         });
@@ -235,45 +189,44 @@ impl Failover {
             let seconds = left_ms.div_ceil(1000);
             return HomeWait::Delay { seconds };
         }
-        let may_start = self.lease.is_valid(now)
-            && !self.shutdown.is_requested()
-            && !self.detector.suspects_node(successor);
-        if may_start && now >= self.home.request_at {
-            self.home.request_at = now + REQUEST_MS;
-            let epoch = self.local.shard(id).map_or(0, |shard| shard.epoch);
+        let may_start = cx.own.authority.is_valid(now)
+            && !cx.own.is_stopping
+            && !cx.detector.suspects_node(successor);
+        if may_start && now >= self.request_at {
+            self.request_at = now + REQUEST_MS;
+            let epoch = cx.local.shard(id).map_or(0, |shard| shard.epoch);
             let request = MoveHome { epoch, is_ordered };
-            self.log_move(id, successor, request);
-            self.local.send(successor, Message::MoveHome(request));
+            request.log_once(id, successor, &mut self.logged, cx.local);
+            cx.local.send(successor, Message::MoveHome(request));
         }
         HomeWait::Switchover
     }
+}
 
-    pub(super) fn on_move_home(&mut self, from: NodeId, request: MoveHome, now: u64) {
-        let Some((id, primary)) = self.local.shard_and_primary() else {
-            return;
-        };
-        let myself = self.local.id();
-        let is_current =
-            primary == from && (self.local.shard(id)).is_some_and(|it| it.epoch == request.epoch);
-        // Two nodes whose flags name each other's region would pass the role back and forth.
-        let disagrees = self.local.home_region().is_some() && !self.local.is_at_home(myself);
-        // Without these, the primary would pause its writes for a promotion that cannot be committed or cannot serve.
-        let leader = self.local.log().and_then(|view| view.leader);
-        let is_connected = self.reaches_quorum()
-            && leader.is_some_and(|it| it == myself || !self.detector.suspects_node(it));
-        if is_current && !disagrees && is_connected {
-            self.log_move(id, myself, request);
-            self.request_switchover(Requester::Planner, now);
-        }
-    }
+fn replicas_at_home(id: ShardId, cx: &Context<'_>) -> impl Iterator<Item = NodeId> {
+    let replicas = cx.local.replicas(id);
+    replicas.filter(|&node| cx.local.is_at_home(node))
+}
 
-    fn log_move(&mut self, id: ShardId, successor: NodeId, request: MoveHome) {
-        if self.home.logged != Some(request) {
-            self.home.logged = Some(request);
-            self.local
-                .log_step(Stage::MovingHome, id, successor, request.reason());
-        }
+fn is_home_down(id: ShardId, cx: &Context<'_>) -> bool {
+    let mut replicas = replicas_at_home(id, cx).peekable();
+    replicas.peek().is_some() && replicas.all(|node| is_down(node, cx))
+}
+
+fn is_down(node: NodeId, cx: &Context<'_>) -> bool {
+    match cx.detector.verdict(node) {
+        Verdict::Reachable => false,
+        Verdict::Suspected => cx.now >= cx.detector.verdict_at(node) + HICCUP_MS,
+        Verdict::Failed => true,
     }
+}
+
+/// Returns the report of a replica if nothing in it speaks against a planned promotion.
+fn successor_data(shard: &Shard, node: NodeId, cx: &Context<'_>) -> Option<DataState> {
+    let data = cx.reported_data(node)?;
+    let is_healthy = !is_down(node, cx) && cx.status_of(node).impairment.is_none();
+    let is_in_sync = data.is_linked && data.is_complete && is_recent(shard, node, data);
+    (is_healthy && is_in_sync && data.is_fit()).then_some(data)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Detector, LocalView};
+use crate::failover::{Detector, LocalView};
 use crate::id::{NodeId, ShardId};
 use crate::topology::{AckMode, Change, InSync, Shard};
 

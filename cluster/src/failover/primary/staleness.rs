@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::{Detector, LocalView, ReplicationProgress};
+use crate::failover::{Context, Detector, LocalView, ReplicationProgress};
 use crate::id::{NodeId, ShardId};
 use crate::topology::{AckMode, CopiesUpdate, Role, Shard};
 
@@ -59,13 +59,8 @@ impl Staleness {
     }
 
     /// Proposes the set of stale replicas if it has changed. Call this only while the primary can claim its lease.
-    pub(super) fn on_progress(
-        &mut self,
-        progress: &ReplicationProgress,
-        now: u64,
-        local: &mut LocalView,
-        detector: &Detector,
-    ) {
+    pub(super) fn on_progress(&mut self, progress: &ReplicationProgress, cx: &mut Context<'_>) {
+        let (now, local, detector) = (cx.now, &mut *cx.local, cx.detector);
         let Some((id, topology)) = local.own_shard() else {
             return;
         };

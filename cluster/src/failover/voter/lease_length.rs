@@ -14,8 +14,8 @@
 //!
 //! A primary that stops claiming releases its grants early, and then forgets them itself.
 
-use super::detector::ALLOWANCE_MAX_MS;
-use super::{Failover, LEASE_MS, LocalView};
+use crate::failover::detector::ALLOWANCE_MAX_MS;
+use crate::failover::{Context, LEASE_MS};
 use crate::id::NodeId;
 use crate::topology::Change;
 
@@ -27,46 +27,44 @@ const LIMIT_STEP_MS: u64 = 250;
 const PROPOSAL_MS: u64 = 10_000;
 
 /// Returns how long a voter remembers a grant of this length. The extra 10% allows for clock drift.
-pub(super) const fn with_drift(length_ms: u64) -> u64 {
+pub(in crate::failover) const fn with_drift(length_ms: u64) -> u64 {
     length_ms + length_ms / 10
 }
 
-impl LocalView {
-    /// Returns the longest grant that this node may give.
-    pub(super) fn lease_limit_ms(&self) -> u64 {
-        let recorded = self.topology().and_then(|it| it.lease_limit_ms());
-        recorded.unwrap_or(LEASE_MS)
+/// Returns the length of this voter's next grant to `holder`.
+pub(super) fn grant_length_ms(holder: NodeId, cx: &Context<'_>) -> u64 {
+    if holder == cx.local.id() {
+        return LEASE_MS;
     }
+    (LEASE_MS + cx.detector.allowance_ms(holder)).min(cx.local.lease_limit_ms())
 }
 
-impl Failover {
-    /// Returns the length of this voter's next grant to `holder`.
-    pub(super) fn grant_length_ms(&self, holder: NodeId) -> u64 {
-        if holder == self.local.id() {
-            return LEASE_MS;
-        }
-        (LEASE_MS + self.detector.allowance_ms(holder)).min(self.local.lease_limit_ms())
-    }
+/// The pace of this voter's proposals of a limit.
+#[derive(Debug, Default)]
+pub(super) struct LeaseLimit {
+    next_proposal_at: u64,
+}
 
+impl LeaseLimit {
     /// Proposes a higher limit if this voter needs one.
     ///
     /// A deployment with regions records a limit even if its round trips are short. That raises the cluster version while
     /// all members are up, so that `cluster-home-region` can later be changed while some are down.
-    pub(super) fn raise_lease_limit(&mut self, now: u64) {
-        let local = &self.local;
+    pub(super) fn raise(&mut self, cx: &mut Context<'_>) {
+        let local = &*cx.local;
         let Some(topology) = local.topology().filter(|_| local.has_regions()) else {
             return;
         };
-        let wanted_ms = LEASE_MS + self.detector.settled_allowance_ms();
+        let wanted_ms = LEASE_MS + cx.detector.settled_allowance_ms();
         let limit_ms = wanted_ms.next_multiple_of(LIMIT_STEP_MS);
-        if topology.lease_limit_ms() >= Some(limit_ms) || now < self.next_lease_limit_at {
+        if topology.lease_limit_ms() >= Some(limit_ms) || cx.now < self.next_proposal_at {
             return;
         }
         // The first entry of a version must wait for all admissions, and would hold up those of a forming cluster.
         let is_formed = topology.has_all_slots() && local.can_lose_voter();
-        if is_formed && local.is_voter(local.id()) && local.is_current() && self.reaches_quorum() {
-            self.next_lease_limit_at = now + PROPOSAL_MS;
-            self.local.propose(Change::RaiseLeaseLimit { limit_ms });
+        if is_formed && local.is_voter(local.id()) && local.is_current() && cx.reaches_quorum() {
+            self.next_proposal_at = cx.now + PROPOSAL_MS;
+            cx.local.propose(Change::RaiseLeaseLimit { limit_ms });
         }
     }
 }

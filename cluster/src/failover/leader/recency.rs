@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{DataState, Failover, Position};
+use crate::failover::{Context, DataState, Position};
 use crate::id::{NodeId, ShardId};
 use crate::slot::SlotSet;
 use crate::topology::{AckMode, Shard};
@@ -63,18 +63,18 @@ impl ShardRecency {
     }
 }
 
-impl Failover {
-    pub(super) fn sample_recency(&mut self, now: u64) {
-        if now < self.recency.next_sample_at || !self.local.has_regions() {
+impl Recency {
+    pub(super) fn sample(&mut self, cx: &Context<'_>) {
+        if cx.now < self.next_sample_at || !cx.local.has_regions() {
             return;
         }
-        self.recency.next_sample_at = now + SAMPLE_INTERVAL_MS;
-        let mut before = std::mem::take(&mut self.recency.shards);
-        let Some(log_view) = self.local.log() else {
+        self.next_sample_at = cx.now + SAMPLE_INTERVAL_MS;
+        let mut before = std::mem::take(&mut self.shards);
+        let Some(log_view) = cx.local.log() else {
             return;
         };
         for (&id, shard) in log_view.topology.shards() {
-            if shard.ack_mode == AckMode::Durable || !self.local.is_voter(self.local.id()) {
+            if shard.ack_mode == AckMode::Durable || !cx.local.is_voter(cx.local.id()) {
                 continue;
             }
             let kept = before.remove(&id).filter(|it| it.slots == shard.slots);
@@ -84,53 +84,39 @@ impl Failover {
             });
             record
                 .replicas
-                .retain(|&node, _| self.local.role(node).is_some());
-            if let Some(latest) = self.latest_checkpoint(shard, now) {
-                for replica in self.local.replicas(id) {
-                    if let Some(data) = self.fresh_report(replica, now) {
+                .retain(|&node, _| cx.local.role(node).is_some());
+            if let Some(latest) = latest_checkpoint(shard, cx) {
+                for replica in cx.local.replicas(id) {
+                    if let Some(data) = cx.fresh_report(replica) {
                         record.record(replica, data, latest);
                     }
                 }
             }
-            self.recency.shards.insert(id, record);
+            self.shards.insert(id, record);
         }
     }
 
-    fn latest_checkpoint(&self, shard: &Shard, now: u64) -> Option<Checkpoint> {
-        let data = self.fresh_report(shard.primary, now)?;
-        let at = if shard.primary == self.local.id() {
-            now
-        } else {
-            self.detector.reported_at(shard.primary)
-        };
-        let position = data.position;
-        (data.is_complete && position.epoch == shard.epoch).then_some(Checkpoint { position, at })
-    }
-
-    /// Returns whether a replica in another region is within the validity limit, whichever primary its data comes from.
-    pub(super) fn was_recently_current(
+    /// Returns the latest time at which the primary is known to have had no more than the replica has in `data`.
+    pub(super) fn current_at(
         &self,
+        id: ShardId,
         shard: &Shard,
         replica: NodeId,
         data: DataState,
-    ) -> bool {
-        let primary = shard.primary;
-        let Some(id) = self.local.shard_of_primary(primary) else {
-            return false;
-        };
-        let record = self.recency.shards.get(&id);
-        let record = record.filter(|it| it.slots == shard.slots);
-        let reached = record.and_then(|it| it.replicas.get(&replica)?.reached);
-        let Some(reached) = reached.filter(|it| it.is_reached_by(data)) else {
-            return false;
-        };
-        // The checkpoint was under way for a while, and the primary's lease has outlasted its last heartbeat.
-        let margin_ms = self.detector.longest_allowance_ms() + self.local.lease_limit_ms();
-        let span_ms = self.last_seen_at(id, primary).saturating_sub(reached.at) + margin_ms;
-        // Only the silence of a primary shows that it has acknowledged nothing since.
-        self.detector.suspects_node(primary)
-            && !self.local.are_neighbours(primary, replica)
-            && !shard.is_stale(replica)
-            && span_ms <= self.local.settings().replica_validity_ms()
+    ) -> Option<u64> {
+        let record = self.shards.get(&id).filter(|it| it.slots == shard.slots)?;
+        let reached = record.replicas.get(&replica)?.reached?;
+        reached.is_reached_by(data).then_some(reached.at)
     }
+}
+
+fn latest_checkpoint(shard: &Shard, cx: &Context<'_>) -> Option<Checkpoint> {
+    let data = cx.fresh_report(shard.primary)?;
+    let at = if shard.primary == cx.local.id() {
+        cx.now
+    } else {
+        cx.detector.reported_at(shard.primary)
+    };
+    let position = data.position;
+    (data.is_complete && position.epoch == shard.epoch).then_some(Checkpoint { position, at })
 }

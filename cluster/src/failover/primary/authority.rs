@@ -6,12 +6,14 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::restart::Restart;
-use super::{
-    Claim, DataState, Detector, Effect, FailoverHistory, Grants, Health, LEASE_MAX_MS, LEASE_MS,
-    LocalView, Position, Stage,
+use super::step_down::Health;
+use crate::failover::{
+    Claim, Context, DataState, Detector, Effect, FailoverHistory, LEASE_MAX_MS, LEASE_MS,
+    LocalView, PING_MS, Position, Priority, Stage,
 };
 use crate::id::{NodeId, ShardId};
 use crate::planted::Bug;
+use crate::topology::Role;
 
 /// Number of recent ping cycles for which grants are still accepted.
 const CYCLES_MAX: usize = 64;
@@ -159,14 +161,8 @@ impl Lease {
     }
 
     /// Updates the primary state. Returns whether the lease claim has changed.
-    pub(super) fn update_role(
-        &mut self,
-        now: u64,
-        local: &mut LocalView,
-        detector: &Detector,
-        health: &Health,
-        history: &FailoverHistory,
-    ) -> bool {
+    pub(super) fn update_role(&mut self, health: &Health, cx: &mut Context<'_>) -> bool {
+        let (now, local, detector) = (cx.now, &mut *cx.local, cx.detector);
         let own_shard = local.primary_shard();
         let before = self.state.as_ref().map(|state| state.shard);
         if own_shard != before {
@@ -176,7 +172,7 @@ impl Lease {
         if let Some((shard, replica)) = self.restart.verify(serves_alone, local, detector) {
             self.yield_to(shard, replica, now, local, detector);
         }
-        if history.has_taken_over() || self.awaits_data_of_empty_shard(local) {
+        if cx.history.has_taken_over() || self.awaits_data_of_empty_shard(local) {
             self.accept_own_data(local);
         }
         let is_accepted = self.is_data_accepted();
@@ -250,6 +246,11 @@ impl Lease {
         local: &mut LocalView,
         detector: &Detector,
     ) {
+        assert!(
+            local.primary_shard() == Some(shard)
+                && local.role(replica) == Some(Role::Replica(shard)),
+            "without a fence, only a shard's primary promotes one of its replicas"
+        );
         if detector.is_responsive(replica, now) && !self.authority.is_valid(now) {
             self.restart.yield_to(shard, replica, now, local);
         }
@@ -315,8 +316,8 @@ impl Lease {
         let is_unverified = !self.restart.is_verified && self.state.is_none() && local.is_durable();
         local.data().map(|data| DataState {
             is_complete: data.is_complete || self.is_data_accepted(),
-            priority: match data.is_complete && data.priority > 0 && is_unverified {
-                true => DataState::UNVERIFIED,
+            priority: match data.is_complete && data.priority != Priority::Never && is_unverified {
+                true => Priority::Unverified,
                 false => data.priority,
             },
             ..data
@@ -377,11 +378,10 @@ impl Lease {
         }
     }
 
-    /// Returns whether this node has been primary for `for_ms` and is unable to claim its lease.
-    pub(super) fn is_unable_to_claim(&self, now: u64, for_ms: u64) -> bool {
-        let is_unable_to_claim =
-            |state: &PrimaryState| state.blocked_by.is_some() && now >= state.started_at + for_ms;
-        self.state.as_ref().is_some_and(is_unable_to_claim)
+    /// If this node is a primary that cannot claim its lease, returns when it became the primary.
+    pub(super) fn blocked_primary_since(&self) -> Option<u64> {
+        let state = self.state.as_ref()?;
+        state.blocked_by.map(|_| state.started_at)
     }
 
     /// Returns the interval between ping cycles.
@@ -391,7 +391,7 @@ impl Lease {
             let shard = self.state.as_ref().map(|state| state.shard);
             let is_frequent =
                 local.is_voter(local.id()) || shard.is_some_and(|shard| local.holds_data(shard));
-            return super::PING_MS * if is_frequent { 2 } else { 1 };
+            return PING_MS * if is_frequent { 2 } else { 1 };
         }
         let is_eager = |state: &PrimaryState| {
             let is_new = now < state.started_at + EAGER_MS;
@@ -399,17 +399,12 @@ impl Lease {
         };
         match self.state.as_ref().is_some_and(is_eager) {
             true => EAGER_PING_MS,
-            false => super::PING_MS,
+            false => PING_MS,
         }
     }
 
-    fn compute_authority(
-        &self,
-        now: u64,
-        local: &LocalView,
-        detector: &Detector,
-        grants: &Grants,
-    ) -> Authority {
+    fn compute_authority(&self, cx: &Context<'_>) -> Authority {
+        let (now, local, detector) = (cx.now, &*cx.local, cx.detector);
         let (Some(state), Some(log_view)) = (&self.state, local.log()) else {
             return Authority::Denied(Reason::NotPrimary);
         };
@@ -424,7 +419,7 @@ impl Lease {
                 return Authority::Denied(Reason::Unconfirmed);
             }
             // A grant from the other voter proves that it has stopped serving. Without one, it must be down.
-            let has_granted = |voter| voter == local.id() || state.granted.contains_key(&voter);
+            let has_granted = |it| it == local.id() || state.granted.contains_key(&it);
             let may_start =
                 log_view.voter_sets.all().all(has_granted) || detector.may_serve_alone(local);
             return match state.has_served || may_start {
@@ -432,7 +427,7 @@ impl Lease {
                 false => Authority::Denied(Reason::Unconfirmed),
             };
         }
-        let granted_until = |voter: NodeId| state.granted.get(&voter).copied();
+        let granted_until = |it: NodeId| state.granted.get(&it).copied();
         let until = match Bug::MinorityLease.is_planted() {
             true => log_view.voter_sets.all().filter_map(granted_until).max(),
             false => log_view.voter_sets.quorum_time(granted_until),
@@ -442,7 +437,7 @@ impl Lease {
             (until, _) => until.unwrap_or(0),
         };
         // Do not start serving while a lease from a previous voter set may be valid.
-        let is_settled = grants.is_settled(now) || self.authority.is_valid(now);
+        let is_settled = cx.are_voters_settled || self.authority.is_valid(now);
         // A lease outlives a change of voters, as it does on a primary that has not heard of the change yet.
         let held_until = match self.authority {
             Authority::Until(until) if state.has_served && until != u64::MAX => until,
@@ -455,31 +450,25 @@ impl Lease {
         }
     }
 
-    pub(super) fn update(
-        &mut self,
-        now: u64,
-        local: &mut LocalView,
-        detector: &Detector,
-        grants: &Grants,
-    ) {
+    pub(super) fn update(&mut self, cx: &mut Context<'_>) {
         let was_in_every_quorum = self.authority == Authority::Until(u64::MAX);
         if was_in_every_quorum
-            && !local.is_in_every_quorum()
+            && !cx.local.is_in_every_quorum()
             && let Some(state) = &mut self.state
         {
             // The new voters have not granted this lease yet, but they have granted no competing one either.
-            state.implicit_lease_until = now + LEASE_MS;
+            state.implicit_lease_until = cx.now + LEASE_MS;
         }
-        let authority = self.compute_authority(now, local, detector, grants);
+        let authority = self.compute_authority(cx);
         if let Authority::Until(until) = authority {
-            self.assert_may_serve(until, now, local);
+            self.assert_may_serve(until, cx.now, cx.local);
         }
         if let Some(state) = &mut self.state {
-            state.has_served |= authority.is_valid(now);
+            state.has_served |= authority.is_valid(cx.now);
         }
         if authority != self.authority {
             self.authority = authority;
-            local.emit(Effect::Authority(authority));
+            cx.local.emit(Effect::Authority(authority));
         }
     }
 

@@ -24,11 +24,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::availability::Monitor;
 use super::predecessor::Predecessor;
 use super::readmission::{Failure, Readmission};
 use super::retention::Retention;
-use super::{Detector, Effect, LocalView, Message, Stage};
+use crate::failover::{Context, Detector, Effect, LocalView, Message, Stage, Standings};
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::planted::Bug;
 use crate::topology::{AckMode, Change, InSync, Role, Shard, Topology};
@@ -169,14 +168,9 @@ impl InSyncTracker {
         }
     }
 
-    pub(super) fn retain_former_primary(
-        &mut self,
-        now: u64,
-        local: &mut LocalView,
-        detector: &Detector,
-    ) {
+    pub(super) fn retain_former_primary(&mut self, cx: &mut Context<'_>) {
         if let Some(retention) = &mut self.retention {
-            retention.propose(now, local, detector);
+            retention.propose(cx.now, cx.local, cx.detector);
         }
     }
 
@@ -309,14 +303,8 @@ impl InSyncTracker {
     ///
     /// A primary that has lost data or may be stale must not remove replicas: they may have data that it lacks, and
     /// they cannot sync from it. Call this only while the primary can claim its lease.
-    pub(super) fn on_progress(
-        &mut self,
-        progress: &ReplicationProgress,
-        now: u64,
-        local: &mut LocalView,
-        detector: &Detector,
-        monitor: &Monitor,
-    ) {
+    pub(super) fn on_progress(&mut self, progress: &ReplicationProgress, cx: &mut Context<'_>) {
+        let (now, local, detector) = (cx.now, &mut *cx.local, cx.detector);
         let Some((id, topology)) = local.own_shard() else {
             return;
         };
@@ -346,7 +334,7 @@ impl InSyncTracker {
         let is_refused =
             (state.proposed.iter()).any(|proposal| proposal.replicas.iter().any(has_left));
         state.record_progress(progress, detector, now);
-        state.advance_joining(progress, candidates, monitor, (now, timeout_ms), local);
+        state.advance_joining(progress, candidates, cx.standings, (now, timeout_ms), local);
         let mut replicas = state.desired_set(mode, progress, timeout_ms, now);
         let is_short = mode == AckMode::Durable && replicas.len() + 1 < local.settings().min_insync;
         let lagging = shard.in_sync.difference(&replicas).filter(|_| is_short);
@@ -531,7 +519,7 @@ impl ShardSyncState {
         &mut self,
         progress: &ReplicationProgress,
         candidates: impl Iterator<Item = NodeId>,
-        monitor: &Monitor,
+        standings: &Standings,
         (now, timeout_ms): (u64, u64),
         local: &mut LocalView,
     ) {
@@ -540,7 +528,7 @@ impl ShardSyncState {
         // example if only its snapshots fail.
         let is_needed =
             self.in_sync.difference(&self.lagging).count() + 1 < local.settings().min_insync;
-        let is_impaired = |replica| monitor.peer_status(replica, now).impairment.is_some();
+        let is_impaired = |replica| standings.peer_status(replica, now).impairment.is_some();
         let has_failed = |joining: &Joining| {
             now > joining.since + timeout_ms || (is_impaired(joining.replica) && !is_needed)
         };

@@ -6,7 +6,7 @@
 //! The successor has confirmed every acknowledged write, and confirms writes only to a primary that it knows of. Until it
 //! has served, the last such primary therefore has them all, whatever else the Raft log has recorded since.
 
-use super::LocalView;
+use crate::failover::LocalView;
 use crate::id::{NodeId, ShardId};
 use crate::topology::{RaftId, Role};
 

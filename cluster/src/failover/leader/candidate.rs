@@ -1,0 +1,156 @@
+//! The choice of the replica that replaces a failed primary.
+
+use std::cmp::Reverse;
+
+use super::decision::Decisions;
+use super::region_delay::{is_preferred_neighbour, waits_for_region};
+use crate::failover::context::is_recent;
+use crate::failover::standing::Gap;
+use crate::failover::waiting::awaits_better_copy;
+use crate::failover::{Context, DataState, Position, VOTER_LEASE_MS};
+use crate::id::{NodeId, ShardId};
+use crate::planted::Bug;
+use crate::topology::{AckMode, Shard};
+
+/// A node that runs sends its next heartbeat within this time, also in a large cluster.
+const OVERDUE_MS: u64 = 300;
+
+impl Decisions {
+    /// Returns the replica to promote, or `None` if the shard must wait.
+    pub(super) fn candidate(
+        &self,
+        id: ShardId,
+        primary: NodeId,
+        cx: &Context<'_>,
+    ) -> Option<NodeId> {
+        let shard = cx.local.shard(id)?;
+        let reports = cx.local.replicas(id).filter_map(|node| {
+            let data = cx.fresh_report(node)?;
+            self.is_eligible(shard, node, data, cx)
+                .then_some((node, data))
+        });
+        let eligible = Vec::from_iter(reports);
+        let rank = |&(node, data): &(NodeId, DataState)| {
+            let is_impaired = cx.status_of(node).impairment.is_some();
+            let Position { epoch, offset } = data.position;
+            let rank = match shard.ack_mode {
+                // Every in-sync replica has all acknowledged writes, so fitness costs nothing. They share one history,
+                // whichever primary they last replicated from.
+                AckMode::Durable => (data.is_fit() && !is_impaired, 0, offset),
+                AckMode::Async => (data.is_complete, epoch, offset),
+            };
+            let remoteness = cx.local.remoteness(primary, node);
+            (Reverse(rank), is_impaired, remoteness, data.priority, node)
+        };
+        let best = eligible.iter().copied().min_by_key(rank)?;
+        let neighbours =
+            (eligible.iter().copied()).filter(|&it| is_preferred_neighbour(shard, it, best.1, cx));
+        let (node, data) = if cx.local.are_neighbours(primary, best.0) {
+            best
+        } else {
+            neighbours.min_by_key(rank).unwrap_or(best)
+        };
+        if waits_for_region(primary, node, cx.detector.reported_at(primary), cx) {
+            return None;
+        }
+        // A restarted primary that has more data resumes as soon as it has compared offsets.
+        let primary_is_ahead = shard.ack_mode == AckMode::Async
+            && cx.is_not_serving(primary)
+            && cx.fresh_report(primary).is_some_and(|theirs| {
+                theirs.is_complete && theirs.position.offset > data.position.offset
+            });
+        let must_wait = !Bug::IncompletePrimary.is_planted()
+            && awaits_better_copy((id, shard), (node, data), &eligible, cx);
+        (!primary_is_ahead && !must_wait).then_some(node)
+    }
+
+    fn is_eligible(&self, shard: &Shard, node: NodeId, data: DataState, cx: &Context<'_>) -> bool {
+        let is_complete = data.is_complete || Bug::IncompletePrimary.is_planted();
+        let has_data = match (is_complete, shard.ack_mode) {
+            (true, _) => {
+                is_recent(shard, node, data) || self.was_recently_current(shard, node, data, cx)
+            }
+            (false, AckMode::Async) => {
+                cx.standing_of(node).gap == Some(Gap::LostTail) && !shard.is_stale(node)
+            }
+            (false, AckMode::Durable) => false,
+        };
+        has_data
+            && data.is_promotable()
+            && (shard.ack_mode == AckMode::Durable
+                || !self.was_long_unlinked(node, shard.primary, cx))
+    }
+
+    /// Returns whether this leader has seen the primary serve for longer than the validity limit since the replica's link
+    /// went down. This covers a primary that could not commit a record of that.
+    fn was_long_unlinked(&self, replica: NodeId, primary: NodeId, cx: &Context<'_>) -> bool {
+        let linked_at = match replica == cx.local.id() {
+            true => cx.local.linked_at(),
+            false => cx.detector.linked_at(replica),
+        };
+        let Some(claimed_at) = cx.detector.claimed_at(primary) else {
+            return false;
+        };
+        // If it served when this node last heard from it, assume that it did for as long as any voter heard from it.
+        let was_serving = cx.detector.reported_at(primary) <= claimed_at + VOTER_LEASE_MS;
+        let served_at = match cx.local.shard_of_primary(primary) {
+            Some(shard) if was_serving => self.last_seen_at(shard, primary, cx),
+            _ => claimed_at,
+        };
+        served_at.saturating_sub(linked_at) > cx.local.settings().replica_validity_ms()
+    }
+
+    /// Returns whether the shard has an eligible replica, which serves when the wait for a better copy ends.
+    pub(super) fn is_wait_limited(&self, shard: &Shard, cx: &Context<'_>) -> bool {
+        let id = cx.local.shard_of_primary(shard.primary);
+        let mut replicas = id.into_iter().flat_map(|id| cx.local.replicas(id));
+        cx.local.can_lose_voter()
+            && cx.reaches_quorum()
+            && replicas.any(|node| {
+                let data = cx.fresh_report(node);
+                data.is_some_and(|data| self.is_eligible(shard, node, data, cx))
+            })
+    }
+
+    /// Returns whether a replica in another region is within the validity limit, whichever primary its data comes from.
+    fn was_recently_current(
+        &self,
+        shard: &Shard,
+        replica: NodeId,
+        data: DataState,
+        cx: &Context<'_>,
+    ) -> bool {
+        let primary = shard.primary;
+        let Some(id) = cx.local.shard_of_primary(primary) else {
+            return false;
+        };
+        let Some(current_at) = self.recency.current_at(id, shard, replica, data) else {
+            return false;
+        };
+        // The checkpoint was under way for a while, and the primary's lease has outlasted its last heartbeat.
+        let margin_ms = cx.detector.longest_allowance_ms() + cx.local.lease_limit_ms();
+        let span_ms = self
+            .last_seen_at(id, primary, cx)
+            .saturating_sub(current_at)
+            + margin_ms;
+        // Only the silence of a primary shows that it has acknowledged nothing since.
+        cx.detector.suspects_node(primary)
+            && !cx.local.are_neighbours(primary, replica)
+            && !shard.is_stale(replica)
+            && span_ms <= cx.local.settings().replica_validity_ms()
+    }
+}
+
+/// Returns whether the replica's reports show that it still ran after its primary, last seen at that time, had failed.
+pub(super) fn has_outlived_primary(replica: NodeId, last_seen_at: u64, cx: &Context<'_>) -> bool {
+    if replica == cx.local.id() {
+        return true;
+    }
+    // A replica reports the end of its link at once, so a failover after a kill need not wait.
+    let is_unlinked = cx
+        .reported_data(replica)
+        .is_some_and(|data| !data.is_linked);
+    let was_just_linked = cx.detector.linked_at(replica) + OVERDUE_MS >= last_seen_at;
+    let has_reported_later = cx.detector.reported_at(replica) >= last_seen_at + OVERDUE_MS;
+    (is_unlinked && was_just_linked) || has_reported_later
+}

@@ -19,7 +19,7 @@
 //!   tier/            every long operation on more data than memory
 //!   clients/         runs client libraries through failovers and slot migrations
 //!   crash_images/    the metadata store on a disk that loses unsynced writes
-//!   golden.rs        the archives with the data directories and bus messages of earlier releases
+//!   golden/          the archives with the data directories and bus messages of earlier releases
 //!   contents/        comparable dumps of servers and RDB files
 //!   corpus.rs        seed inputs for the fuzzers
 //!   exposition.rs    a strict parser for the Prometheus text format

@@ -5,21 +5,24 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
 use almandine_cluster::frame::{Body, Frame};
-use almandine_tests::golden::Release;
+use almandine_tests::golden::{GREETING_LEN, Release, is_accepted_peer};
+use almandine_tests::scaling::ends_with_final_request;
 
 /// The `cluster-secret` of all nodes.
 pub(crate) const SECRET: &str = "golden";
-const NODES_MAX: usize = 3;
-/// Size of the greeting that opens a connection, in bytes. `HEADER` is the size of the part of a frame between its
-/// length and its body.
-const GREETING: usize = 57;
+const NODES_MAX: usize = 4;
+/// The size of the part of a frame between its length and its body.
 const HEADER: usize = 62;
 /// Number of frames kept for each direction of a connection.
 const FRAMES_KEPT: usize = 8;
+
+/// Whether the taps drop the request that would end the final pause of a slot migration.
+static HOLDS_MIGRATIONS: AtomicBool = AtomicBool::new(false);
 
 type Stream = Arc<Mutex<Vec<u8>>>;
 
@@ -34,6 +37,10 @@ pub(crate) fn port(number: usize) -> usize {
 /// Returns the bus port that a node announces.
 pub(crate) fn proxy_port(number: usize) -> usize {
     18401 + number
+}
+
+pub(crate) fn hold_migrations(is_held: bool) {
+    HOLDS_MIGRATIONS.store(is_held, Ordering::Relaxed);
 }
 
 impl Recorder {
@@ -58,7 +65,8 @@ impl Recorder {
         Recorder(connections)
     }
 
-    /// Stores the start of one connection, and the longest body of each kind of message.
+    /// Stores the start of one connection, and the longest body of each kind of message. The bodies are left out
+    /// for a release that this version refuses as a peer.
     pub(crate) fn save(self, release: &mut Release) {
         let connections = self.0.lock().expect("the lock is not poisoned");
         let bytes = |stream: &Stream| stream.lock().expect("the lock is not poisoned").clone();
@@ -69,7 +77,8 @@ impl Recorder {
             .filter(|streams| streams[0].starts_with(b"ALMB"))
             .collect();
         let mut bodies: BTreeMap<String, &[u8]> = BTreeMap::new();
-        for frame in connections.iter().flatten().flat_map(|it| frames(it)) {
+        let accepted = connections.iter().filter(|it| is_accepted_peer(&it[0]));
+        for frame in accepted.flatten().flat_map(|it| frames(it)) {
             // Frames of kind 0 are link control frames and carry no cluster message.
             if frame[5] != 0 {
                 let body = &frame[4 + HEADER..];
@@ -86,7 +95,11 @@ impl Recorder {
             |streams: &&[Vec<u8>; 2]| streams.iter().all(|it| frames(it).len() >= FRAMES_KEPT);
         if let Some(streams) = connections.iter().find(is_long) {
             for (side, stream) in ["dialler", "listener"].iter().zip(streams) {
-                let start = [&stream[..GREETING], &frames(stream)[..FRAMES_KEPT].concat()].concat();
+                let start = [
+                    &stream[..GREETING_LEN],
+                    &frames(stream)[..FRAMES_KEPT].concat(),
+                ]
+                .concat();
                 release.add(Path::new(&format!("bus/{side}.stream")), start);
             }
         }
@@ -101,6 +114,10 @@ fn forward(from: &TcpStream, to: &TcpStream) -> Stream {
     thread::spawn(move || {
         let mut bytes = [0; 4096];
         while let Ok(count @ 1..) = from.read(&mut bytes) {
+            if HOLDS_MIGRATIONS.load(Ordering::Relaxed) && ends_with_final_request(&bytes[..count])
+            {
+                continue;
+            }
             recorded
                 .lock()
                 .expect("the lock is not poisoned")
@@ -117,7 +134,7 @@ fn forward(from: &TcpStream, to: &TcpStream) -> Stream {
 
 /// Returns the complete frames of one direction, each with its length.
 fn frames(stream: &[u8]) -> Vec<&[u8]> {
-    let (mut rest, mut frames) = (stream.get(GREETING..).unwrap_or_default(), Vec::new());
+    let (mut rest, mut frames) = (stream.get(GREETING_LEN..).unwrap_or_default(), Vec::new());
     while let Some(length) = rest
         .first_chunk()
         .map(|it| u32::from_be_bytes(*it) as usize)

@@ -1,16 +1,17 @@
 //! Captures the data directories and cluster bus frames of a release, as golden files that later versions must still
-//! read. `tests/quick/golden.rs` reads them.
+//! read. `tests/quick/golden.rs` and `tests/suites/persistence/golden.rs` read them.
 //!
 //! ```text
 //!   cargo run -p almandine-tests --example capture_golden -- BINARY VERSION [SCENARIO...]
 //! ```
 //! It writes `VERSION.tar.zst` in `tests/data/golden/releases`. Without scenarios all of them are captured, so name
-//! those that the release supports. The nodes use the ports 7401-7403, 17401-17403 and 18401-18403. These
+//! those that the release supports. The nodes use the ports 7401-7404, 17401-17404 and 18401-18404. These
 //! end up in the stored topology, and no test uses them.
 //!
 //! `nodes.write(primary, tag, replicas)` writes sample keys with a hash tag, and waits until those replicas have them.
 
 mod bus;
+mod features;
 mod nodes;
 
 use std::path::Path;
@@ -19,31 +20,44 @@ use std::process::ExitCode;
 use almandine_tests::golden::Release;
 
 use self::bus::Recorder;
-use self::nodes::{Nodes, Stop};
+use self::nodes::{Ending, Nodes};
 
 /// Brings nodes of the given binary into the state that is captured.
 type Scenario = fn(&Path) -> Nodes;
 
-const SCENARIOS: [(&str, Scenario); 10] = [
-    ("standalone", standalone),
-    ("cluster", cluster),
-    ("failover", failover),
-    ("forced-failover", forced_failover),
-    ("group", group),
-    ("managed", managed),
-    ("indexed", indexed),
-    ("switched", switched),
-    ("databases", databases),
-    ("protected", protected),
+const STOPS: &[Ending] = &[Ending::Killed, Ending::Stopped];
+/// For a scenario whose log entries have another form in a Raft snapshot.
+const ALL_ENDINGS: &[Ending] = &[Ending::Killed, Ending::Stopped, Ending::Compacted];
+
+const SCENARIOS: [(&str, Scenario, &[Ending]); 19] = [
+    ("standalone", standalone, STOPS),
+    ("cluster", cluster, STOPS),
+    ("failover", failover, STOPS),
+    ("forced-failover", forced_failover, STOPS),
+    ("group", group, STOPS),
+    ("managed", managed, STOPS),
+    ("indexed", indexed, STOPS),
+    ("switched", switched, STOPS),
+    ("databases", databases, STOPS),
+    ("protected", protected, STOPS),
+    ("regions", features::regions, ALL_ENDINGS),
+    ("stale", features::stale, ALL_ENDINGS),
+    ("limits", features::limits, STOPS),
+    ("cluster-limits", features::cluster_limits, ALL_ENDINGS),
+    ("standby", features::standby, ALL_ENDINGS),
+    ("migrating", features::migrating, ALL_ENDINGS),
+    ("client-addresses", features::client_addresses, ALL_ENDINGS),
+    ("search-options", features::search_options, ALL_ENDINGS),
+    ("search-languages", features::search_languages, ALL_ENDINGS),
 ];
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let is_known = |name: &String| SCENARIOS.iter().any(|(known, _)| known == name);
+    let is_known = |name: &String| SCENARIOS.iter().any(|(known, ..)| known == name);
     let (binary, version, chosen) = match args.as_slice() {
         [binary, version, chosen @ ..] if chosen.iter().all(is_known) => (binary, version, chosen),
         _ => {
-            let names = SCENARIOS.map(|(name, _)| name).join("|");
+            let names = SCENARIOS.map(|(name, ..)| name).join("|");
             eprintln!("usage: capture_golden BINARY VERSION [{names}]...");
             return ExitCode::FAILURE;
         }
@@ -55,11 +69,13 @@ fn main() -> ExitCode {
     );
     let mut release = Release::new(version);
     let recorder = Recorder::start();
-    for (name, scenario) in SCENARIOS {
+    for (name, scenario, endings) in SCENARIOS {
         if chosen.is_empty() || chosen.iter().any(|chosen| chosen == name) {
-            for (stop, suffix) in [(Stop::Kill, "killed"), (Stop::Shutdown, "stopped")] {
-                eprintln!("capturing {name}-{suffix}");
-                scenario(&binary).capture(stop, &format!("{name}-{suffix}"), &mut release);
+            for &ending in endings {
+                let capture = format!("{name}-{}", ending.name());
+                eprintln!("capturing {capture}");
+                scenario(&binary).capture(ending, &capture, &mut release);
+                bus::hold_migrations(false);
             }
         }
     }
@@ -148,8 +164,7 @@ fn protected(binary: &Path) -> Nodes {
         --user default on nopass ~* +@all -acl --user admin on +@all >golden";
     let mut nodes = Nodes::start(binary, 2, args);
     nodes.write(0, "a", &[]);
-    nodes.run(1, &format!("CONFIG SET cluster-seeds {}", nodes::seed(0)));
-    nodes.wait_for_link(1, 0);
+    nodes.join_group(1);
     nodes.wait_for_data(1, "a");
     for number in 0..2 {
         nodes.wait_for_text(number, "INFO cluster", "members_with_key:2");
@@ -199,9 +214,7 @@ fn group(binary: &Path) -> Nodes {
     let mut nodes = Nodes::start(binary, 3, "--appendonly yes --replication-group golden");
     nodes.write(0, "a", &[]);
     for replica in [1, 2] {
-        let seed = nodes::seed(0);
-        nodes.run(replica, &format!("CONFIG SET cluster-seeds {seed}"));
-        nodes.wait_for_link(replica, 0);
+        nodes.join_group(replica);
         nodes.wait_for_data(replica, "a");
     }
     nodes.wait_for_text(0, "INFO replication", "group_voters:3");

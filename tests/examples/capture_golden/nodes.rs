@@ -3,9 +3,11 @@
 use std::fmt::Write;
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
-use almandine_tests::golden::{Release, read_tree};
-use almandine_tests::process::{Server, ServerBuilder, ServerProcess, retry};
+use almandine_tests::golden::stored::{self, PADDING_USER};
+use almandine_tests::golden::{Release, read_tree, run_commands};
+use almandine_tests::process::{Server, ServerBuilder, ServerProcess, retry, wait_until};
 use almandine_tests::resp::info_field;
 
 use crate::bus::{self, SECRET};
@@ -59,28 +61,53 @@ const NEWER_DATA: [(&str, &str, &str); 11] = [
     ("VADD {#}vectors VALUES 2 1 0 x", "VCARD {#}vectors", "1"),
 ];
 
-/// How the nodes are stopped.
+/// The size of one change of [`PADDING_USER`]. Settings are limited to 512 KiB, and a change names two values.
+const PADDING_BYTES: usize = 200 << 10;
+/// Enough changes to exceed the 1 MiB at which a node compacts its Raft log.
+const PADDING_CHANGES: usize = 4;
+
+/// How a capture ends.
 #[derive(Clone, Copy)]
-pub(crate) enum Stop {
+pub(crate) enum Ending {
     /// `kill -9`, all at once.
-    Kill,
+    Killed,
     /// SHUTDOWN, replicas first.
-    Shutdown,
+    Stopped,
+    /// Like `Killed`, after a compaction of the Raft log.
+    Compacted,
+}
+
+impl Ending {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Ending::Killed => "killed",
+            Ending::Stopped => "stopped",
+            Ending::Compacted => "compacted",
+        }
+    }
 }
 
 pub(crate) struct Nodes {
     args: &'static str,
     nodes: Vec<Node>,
-    /// Further commands, with the replies that every node must give.
-    expected: Vec<String>,
+    /// The command that makes the deployment writable, if it needs one.
+    promotion: Option<&'static str>,
+    /// The facts that the metadata store of every running node must record.
+    stored: Vec<String>,
     /// The number of keys that every node has besides [`DATA`].
     other_keys: usize,
 }
 
 struct Node {
     process: ServerProcess,
-    /// The hash tags of the data that it holds.
+    /// Its arguments in addition to those of all nodes.
+    args: &'static str,
+    /// The hash tags of the data that it holds after a restart.
     tags: Vec<&'static str>,
+    /// Its further lines in `expected.txt`.
+    lines: Vec<String>,
+    /// Its `node` line, if it is down at the end of the scenario.
+    last_heading: Option<String>,
 }
 
 /// Returns the client port of a node.
@@ -89,39 +116,53 @@ pub(crate) fn port(number: usize) -> usize {
 }
 
 /// Returns a node's address in the format of `cluster-seeds`, the list of nodes to contact when joining.
-pub(crate) fn seed(number: usize) -> String {
+fn seed(number: usize) -> String {
     format!("127.0.0.1:{}@{}", port(number), bus::proxy_port(number))
 }
 
 impl Nodes {
     pub(crate) fn start(binary: &Path, count: usize, args: &'static str) -> Nodes {
-        let start = |number| {
+        Nodes::start_each(binary, args, &vec![""; count])
+    }
+
+    /// Starts one node for each entry of `own_args`.
+    pub(crate) fn start_each(
+        binary: &Path,
+        args: &'static str,
+        own_args: &[&'static str],
+    ) -> Nodes {
+        let start = |number: usize| {
             let start = ServerBuilder::new(Server::AlmandineAt(binary.to_owned()))
                 .port(u16::try_from(port(number)).expect("a port"))
                 .args(["--cluster-secret", SECRET])
                 .args(args.split(' '))
+                .args(own_args[number].split_whitespace())
                 .args(["--cluster-port", &bus::port(number).to_string()])
                 .args(["--cluster-announce-bus-port"])
                 .args([bus::proxy_port(number).to_string()]);
             Node {
                 process: start.run().unwrap_or_else(|error| panic!("{error}")),
+                args: own_args[number],
                 tags: Vec::new(),
+                lines: Vec::new(),
+                last_heading: None,
             }
         };
-        let nodes = (0..count).map(start).collect();
+        let nodes = (0..own_args.len()).map(start).collect();
         Nodes {
             args,
             nodes,
-            expected: Vec::new(),
+            promotion: None,
+            stored: Vec::new(),
             other_keys: 0,
         }
     }
 
-    /// Runs a command, retrying while it returns an error.
+    /// Runs commands that `; ` separates, retrying while the last returns an error.
     pub(crate) fn run(&self, number: usize, line: &str) -> String {
         let node = &self.nodes[number].process;
         let outcome = retry(|| {
-            let reply = node.client().line(line).expect("a reply");
+            let reply = run_commands(&mut node.client(), line).expect("a reply");
             let text = reply.text().unwrap_or_default();
             if reply.is_error() {
                 Err(text)
@@ -129,13 +170,22 @@ impl Nodes {
                 Ok(text)
             }
         });
-        outcome.unwrap_or_else(|error| panic!("{line}: {error}\n{}", node.log()))
+        outcome.unwrap_or_else(|error| panic!("{line:.200}: {error}\n{}", node.log()))
     }
 
     pub(crate) fn wait_for_text(&self, number: usize, line: &str, text: &str) {
         let node = &self.nodes[number].process;
         node.wait(&format!("{text} in {line}"), |_| {
             self.run(number, line).contains(text)
+        });
+    }
+
+    pub(crate) fn wait_for_aof(&self, number: usize, text: &str) {
+        let node = &self.nodes[number].process;
+        node.wait(&format!("{text} in the AOF"), |_| {
+            let files = read_tree(&node.dir().join("appendonlydir"));
+            let mut contents = files.values().map(|it| String::from_utf8_lossy(it));
+            contents.any(|it| it.contains(text))
         });
     }
 
@@ -155,6 +205,12 @@ impl Nodes {
     pub(crate) fn replicate(&self, replica: usize, primary: usize) {
         self.run(replica, &format!("CLUSTER REPLICATE {}", self.id(primary)));
         self.wait_for_link(replica, primary);
+    }
+
+    /// Adds a node to the group of node 0, and waits until it replicates from that node.
+    pub(crate) fn join_group(&self, number: usize) {
+        self.run(number, &format!("CONFIG SET cluster-seeds {}", seed(0)));
+        self.wait_for_link(number, 0);
     }
 
     /// Writes [`DATA`] under a hash tag, and waits until the replicas have it.
@@ -184,17 +240,47 @@ impl Nodes {
             .for_each(|&number| self.wait_for_data(number, tag));
     }
 
+    /// Records that a node receives the data of a hash tag only after a restart.
+    pub(crate) fn expect_data(&mut self, number: usize, tag: &'static str) {
+        self.nodes[number].tags.push(tag);
+    }
+
+    /// Records that the data of a hash tag moves after a restart.
+    pub(crate) fn expect_move(&mut self, tag: &'static str, from: usize, to: &[usize]) {
+        self.nodes[from].tags.retain(|it| *it != tag);
+        to.iter().for_each(|&number| self.expect_data(number, tag));
+    }
+
     /// Records a `COMMAND = REPLY` that holds on every node.
-    pub(crate) fn expect(&mut self, line: &str) {
-        self.expected.push(line.to_owned());
+    pub(crate) fn expect(&mut self, exchange: &str) {
+        self.add_line(0..self.nodes.len(), &format!("read {exchange}"));
+    }
+
+    /// Records a `COMMAND = TEXT` whose text is in the reply of every node.
+    pub(crate) fn expect_text(&mut self, exchange: &str) {
+        self.add_line(0..self.nodes.len(), &format!("shows {exchange}"));
+    }
+
+    /// Adds a line of `expected.txt` for these nodes.
+    pub(crate) fn add_line(&mut self, numbers: impl IntoIterator<Item = usize>, line: &str) {
+        for number in numbers {
+            self.nodes[number].lines.push(line.to_owned());
+        }
+    }
+
+    /// Records a [fact](stored) that the capture must wait for.
+    pub(crate) fn expect_stored(&mut self, fact: &str) {
+        self.stored.push(fact.to_owned());
+    }
+
+    pub(crate) fn expect_promotion(&mut self, command: &'static str) {
+        self.promotion = Some(command);
     }
 
     /// Writes [`NEWER_DATA`] and then [`DATA`] under a hash tag, on the primary of the only shard.
     pub(crate) fn write_all_types(&mut self, tag: &'static str, replicas: &[usize]) {
         for (writes, read, reply) in NEWER_DATA {
-            for write in writes.split("; ") {
-                self.run(0, &write.replace('#', tag));
-            }
+            self.run(0, &writes.replace('#', tag));
             self.expect(&format!("{} = {reply}", read.replace('#', tag)));
         }
         self.other_keys += NEWER_DATA.len();
@@ -220,6 +306,17 @@ impl Nodes {
         self.nodes[number].process.kill();
     }
 
+    /// Kills a node that stays down, and is captured as it is.
+    pub(crate) fn crash(&mut self, number: usize) {
+        self.nodes[number].last_heading = Some(self.heading(number));
+        self.kill(number);
+    }
+
+    fn running(&self) -> Vec<usize> {
+        let is_running = |number: &usize| self.nodes[*number].last_heading.is_none();
+        (0..self.nodes.len()).filter(is_running).collect()
+    }
+
     pub(crate) fn restart(&mut self, number: usize) {
         self.nodes[number].process.restart(&[]);
     }
@@ -228,35 +325,74 @@ impl Nodes {
         info_field(&self.run(number, "INFO replication"), name).map(str::to_owned)
     }
 
-    fn id(&self, number: usize) -> String {
+    pub(crate) fn id(&self, number: usize) -> String {
         match self.args.contains("--cluster-enabled") {
             true => self.run(number, "CLUSTER MYID"),
             false => self.field(number, "group_node_id").unwrap_or("-".into()),
         }
     }
 
-    /// Returns the number of the primary that a node replicates from.
+    /// Returns the number of the primary that a node replicates from, unless that is at another site.
     fn primary_of(&self, number: usize) -> Option<usize> {
         let primary: usize = self.field(number, "master_port")?.parse().ok()?;
-        Some(primary - port(0))
+        Some(primary - port(0)).filter(|it| *it < self.nodes.len())
+    }
+
+    /// Makes every node compact its Raft log.
+    fn compact(&mut self) {
+        for change in 0..PADDING_CHANGES {
+            let pattern = change.to_string().repeat(PADDING_BYTES);
+            self.run(
+                0,
+                &format!("CLUSTER SETTINGS ACL SETUSER {PADDING_USER} reset ~{pattern}"),
+            );
+        }
+        self.run(0, &format!("CLUSTER SETTINGS ACL DELUSER {PADDING_USER}"));
+        self.expect_stored("compacted");
+    }
+
+    /// Waits until the running nodes have stored the expected facts as committed.
+    pub(crate) fn wait_until_stored(&self) {
+        for number in self.running() {
+            let node = &self.nodes[number].process;
+            let is_stored = || {
+                let facts = stored::facts(&read_tree(&node.dir().join("nodes.db")));
+                facts.is_ok_and(|facts| self.stored.iter().all(|it| facts.contains(it)))
+            };
+            node.wait(&format!("{:?} in the store", self.stored), |_| {
+                if wait_until(Duration::from_secs(1), is_stored) {
+                    return true;
+                }
+                // The commit index on disk lags behind, except after a change of the settings.
+                self.run(0, "CLUSTER SETTINGS CONFIG SET maxmemory 1gb");
+                false
+            });
+        }
     }
 
     /// Stops the nodes, and stores their directories and `expected.txt` under `name` in the release.
-    pub(crate) fn capture(mut self, stop: Stop, name: &str, release: &mut Release) {
+    pub(crate) fn capture(mut self, ending: Ending, name: &str, release: &mut Release) {
+        if !self.stored.is_empty() {
+            self.wait_until_stored();
+        }
+        if let Ending::Compacted = ending {
+            self.compact();
+            self.wait_until_stored();
+        }
         let expected = self.describe();
-        let mut order: Vec<usize> = (0..self.nodes.len()).collect();
+        let mut order = self.running();
         order.sort_by_cached_key(|number| self.primary_of(*number).is_none());
         if self.nodes.len() > 1 {
             order
                 .iter()
                 .for_each(|number| self.wait_for_nodes_conf(*number));
         }
-        match stop {
-            Stop::Kill => {
-                self.nodes.iter().for_each(|node| node.process.freeze());
-                self.nodes.iter_mut().for_each(|node| node.process.kill());
+        match ending {
+            Ending::Killed | Ending::Compacted => {
+                order.iter().for_each(|&it| self.nodes[it].process.freeze());
+                order.iter().for_each(|&it| self.kill(it));
             }
-            Stop::Shutdown => {
+            Ending::Stopped => {
                 for number in order {
                     let node = &mut self.nodes[number].process;
                     node.client()
@@ -295,20 +431,34 @@ impl Nodes {
             .wait("the epoch in nodes.conf", |_| is_written());
     }
 
+    /// Returns the line that starts the description of a node.
+    fn heading(&self, number: usize) -> String {
+        let primary = self.primary_of(number);
+        let primary = primary.map_or("-".into(), |it| it.to_string());
+        format!("node {} {primary}", self.id(number))
+    }
+
     fn describe(&self) -> String {
         let mut text = format!("args {}\n", self.args);
+        if let Some(command) = self.promotion {
+            let _ = writeln!(text, "promote {command}");
+        }
         for (number, node) in self.nodes.iter().enumerate() {
-            let primary = self
-                .primary_of(number)
-                .map_or("-".into(), |it| it.to_string());
+            if let Some(heading) = &node.last_heading {
+                let _ = writeln!(text, "{heading}");
+            } else {
+                let _ = writeln!(text, "{}", self.heading(number));
+                for fact in &self.stored {
+                    let _ = writeln!(text, "stored {fact}");
+                }
+            }
+            if !node.args.is_empty() {
+                let _ = writeln!(text, "args {}", node.args);
+            }
             let keys = node.tags.len() * DATA.len() + self.other_keys;
-            let _ = writeln!(
-                text,
-                "node {} {primary}\nread DBSIZE = {keys}",
-                self.id(number)
-            );
-            for line in &self.expected {
-                let _ = writeln!(text, "read {line}");
+            let _ = writeln!(text, "read DBSIZE = {keys}");
+            for line in &node.lines {
+                let _ = writeln!(text, "{line}");
             }
             for tag in &node.tags {
                 for (_, read, reply) in DATA {

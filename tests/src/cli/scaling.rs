@@ -73,12 +73,15 @@ pub(super) fn run_faults(args: MigrationFaults) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Upgrades a 3+3 cluster or a group of three under load from any release, rolls it back and upgrades it again
+/// Upgrades a 3+3 cluster or a group of three under load from the previous release, rolls it back and upgrades it again
 ///
-/// While releases are mixed, primaries switch over and, in durable mode, are killed, and new features must be refused.
+/// While releases are mixed, primaries switch over and, in durable mode, are killed.
 #[derive(Args)]
 pub(super) struct Upgrade {
     old_binary: PathBuf,
+    /// Upgrades an older release: first one node, which must refuse its peers, and then all nodes at once
+    #[arg(long)]
+    stop_all: bool,
     /// Uses a replication group instead of a cluster
     #[arg(long)]
     group: bool,
@@ -99,6 +102,10 @@ pub(super) fn run_upgrade(args: Upgrade) -> Result<ExitCode, Failure> {
         mode: cluster_mode(args.group),
         ack_mode: args.ack_mode,
         megabytes: args.megabytes,
+        method: match args.stop_all {
+            true => upgrade::Method::StopAll,
+            false => upgrade::Method::Rolling,
+        },
     };
     upgrade::run(&options, log);
     Ok(ExitCode::SUCCESS)

@@ -18,8 +18,8 @@ pub enum Stage {
     FinalPause,
 }
 
-/// Whether the last frame is that request: a length prefix of 63, the header, and the body `F`.
-fn ends_with_final_request(bytes: &[u8]) -> bool {
+/// Whether the last frame is the request of [`Stage::FinalPause`]: a length prefix of 63, the header, and the body `F`.
+pub fn ends_with_final_request(bytes: &[u8]) -> bool {
     matches!(
         bytes.last_chunk::<SHORT_FRAME_BYTES>(),
         Some([0, 0, 0, 63, .., b'F'])

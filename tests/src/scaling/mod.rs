@@ -3,7 +3,7 @@
 //! ```text
 //!   reshape.rs    grows and shrinks a cluster under client libraries
 //!   faults.rs     kills and partitions nodes during migrations
-//!   upgrade.rs    a rolling upgrade of a group or cluster, and its rollback
+//!   upgrade.rs    upgrades a group or cluster, one node at a time or all at once
 //!   speed.rs      measures migrations and their write pauses
 //!   large_value.rs  moves a large collection under writes
 //!   formation.rs  forms a large cluster
@@ -24,8 +24,8 @@
 //! `reshape` finds redis-py and ioredis through `PYTHONPATH` and `NODE_PATH`, and go-redis and Lettuce through
 //! `CLIENT_PROGRAMS`.
 //!
-//! `.ci/nightly SEED releases` builds two releases from the Git history and runs `upgrade` against them. One is the
-//! last commit before the version in `Cargo.toml` was raised. The other is the oldest, `dbc5fa3`, which has no groups.
+//! `.ci/nightly SEED releases` builds two releases from the Git history and runs `upgrade` against them. The previous
+//! one is the last commit before the version in `Cargo.toml` was raised. The other is 0.9.1, which needs `--stop-all`.
 
 mod dataset;
 pub mod faults;
@@ -45,7 +45,7 @@ mod writers;
 use std::time::Duration;
 
 pub use dataset::Dataset;
-pub use holds::Stage;
+pub use holds::{Stage, ends_with_final_request};
 pub use jobs::Job;
 pub use ledger::Tally;
 pub use libraries::Library;

@@ -1,5 +1,7 @@
-//! Upgrades a group or a cluster under load from any earlier release, rolls it back, and upgrades it again. While the
-//! releases are mixed, primaries switch over and are killed.
+//! Upgrades a group or a cluster under load.
+//!
+//! From the previous release, it restarts one node at a time, rolls back, and upgrades again. While the releases are
+//! mixed, primaries switch over and are killed. From an older release, it stops all nodes.
 
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -9,23 +11,15 @@ use std::time::Instant;
 
 use almandine_cluster::slot::SLOTS;
 use almandine_cluster::topology::AckMode;
-use almandine_cluster::version::{ClusterVersion, Feature};
 use almandine_probe::Deployment;
 
 use super::{Dataset, TIMEOUT, Writers};
 use crate::cluster::{Cluster, ClusterMode, Plan};
+use crate::golden::{GREETING_LEN, is_accepted_peer};
 use crate::process::Server;
 
-/// Commands that a primary must refuse while a member lacks their feature, and its name in the error.
-const NEW_COMMANDS: [(Feature, &str, &str); 2] = [
-    (Feature::Search, "FT.CREATE new SCHEMA n NUMERIC", "search"),
-    (
-        Feature::SearchOptions,
-        "FT.DICTADD new word",
-        "this search feature",
-    ),
-];
-const GREETING_LEN: usize = 57;
+/// Part of the warning with which a node refuses a peer.
+const REFUSAL: &str = "older than 0.10.0";
 
 pub struct Options {
     /// An absolute path.
@@ -34,6 +28,15 @@ pub struct Options {
     pub mode: ClusterMode,
     pub ack_mode: AckMode,
     pub megabytes: usize,
+    pub method: Method,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Method {
+    /// One node at a time, which needs the previous release.
+    Rolling,
+    /// All nodes at once, from a release that this one refuses as a peer.
+    StopAll,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,22 +57,25 @@ struct Rollout<'a> {
     cluster: Cluster,
     writers: Writers,
     releases: Vec<Release>,
-    old_version: ClusterVersion,
     log: fn(&str),
 }
 
-/// Restarts every node three times, and then uses features that raise the cluster version.
+/// Upgrades a deployment of the old binary, and then migrates slots if it is a cluster.
 ///
 /// # Panics
-/// If a node exits or logs an unexpected warning, a write is lost, or a feature is accepted while a node lacks it.
+/// If the method does not fit the old binary, a node exits or logs an unexpected warning, or a write is lost.
 pub fn run(options: &Options, log: fn(&str)) {
     let cluster = start(options);
-    let old_version = announced_version(&cluster, 0);
-    let (mode, ack_mode) = (options.mode, options.ack_mode.name());
+    let (mode, method) = (options.mode, options.method);
+    assert_eq!(
+        is_accepted_peer(&greeting(&cluster, 0)),
+        method == Method::Rolling,
+        "the previous release upgrades one node at a time, and an older one with --stop-all"
+    );
     log(&format!(
-        "{mode:?} of {} nodes in {ack_mode} mode, from cluster version {old_version} to {}",
+        "{method:?} upgrade: {mode:?} of {} nodes in {} mode",
         cluster.count(),
-        ClusterVersion::SUPPORTED
+        options.ack_mode.name()
     ));
     let dataset = Dataset::write(&cluster, "data", options.megabytes);
     let mut rollout = Rollout {
@@ -77,26 +83,34 @@ pub fn run(options: &Options, log: fn(&str)) {
         writers: Writers::for_faults(&cluster, "restarts"),
         releases: vec![Release::Old; cluster.count()],
         cluster,
-        old_version,
         log,
     };
-    for (name, release) in [
-        ("upgrade", Release::New),
-        ("rollback", Release::Old),
-        ("second upgrade", Release::New),
-    ] {
-        let started = Instant::now();
-        let refusals = rollout.roll(release);
-        dataset.verify(&rollout.cluster);
-        log(&format!(
-            "{name}: {:.1?}; {refusals} uses of new features were refused",
-            started.elapsed()
-        ));
+    match method {
+        Method::Rolling => {
+            for (name, release) in [
+                ("upgrade", Release::New),
+                ("rollback", Release::Old),
+                ("second upgrade", Release::New),
+            ] {
+                let started = Instant::now();
+                rollout.roll(release);
+                dataset.verify(&rollout.cluster);
+                log(&format!("{name}: {:.1?}", started.elapsed()));
+            }
+        }
+        Method::StopAll => {
+            let shards = rollout.settle();
+            rollout.upgrade_alone(shards[0][1]);
+            dataset.verify(&rollout.cluster);
+            rollout.upgrade_at_once(&shards);
+        }
     }
     let (cluster, writers) = (rollout.cluster, rollout.writers);
     let tally = writers.finish(&cluster);
     log(&format!("during the restarts: {tally}"));
-    use_new_features(&cluster, mode, log);
+    if mode == ClusterMode::Cluster {
+        migrate_slots(&cluster, log);
+    }
     dataset.verify(&cluster);
     let shards = settled_shards(&cluster, mode);
     cluster.wait("the copies to match", |cluster| {
@@ -111,7 +125,7 @@ fn start(options: &Options) -> Cluster {
         .mode(options.mode)
         .server(Server::AlmandineAt(options.old_binary.clone()))
         .args(&["--appendonly", "yes", "--ack-mode", options.ack_mode.name()]);
-    let mut cluster = match options.mode {
+    let cluster = match options.mode {
         ClusterMode::Cluster => plan.assign_shards(3, 1),
         ClusterMode::Group => {
             let group = plan.start(3);
@@ -119,22 +133,19 @@ fn start(options: &Options) -> Cluster {
             group
         }
     };
-    // An old release's wording of a warning about the host.
-    cluster.allow_warning("this kernel wakes threads late");
     settled_shards(&cluster, options.mode);
     cluster
 }
 
-/// Reads the version from a node's greeting on the bus, because no command shows it.
-fn announced_version(cluster: &Cluster, number: usize) -> ClusterVersion {
+/// Returns a node's greeting on the bus, because no command shows the cluster version that it supports.
+fn greeting(cluster: &Cluster, number: usize) -> [u8; GREETING_LEN] {
     let mut greeting = [0; GREETING_LEN];
     let received = TcpStream::connect(cluster.bus(number)).and_then(|mut stream| {
         stream.set_read_timeout(Some(TIMEOUT))?;
         stream.read_exact(&mut greeting)
     });
     received.expect("the node sends a greeting");
-    let field = greeting.windows(6).find(|it| it.starts_with(b"vers:"));
-    field.map_or(ClusterVersion::BASE, |it| ClusterVersion(it[5]))
+    greeting
 }
 
 /// Waits until any one node may fail, and returns the nodes of each shard, the primary first. Unlike
@@ -173,6 +184,14 @@ fn has_quorum(cluster: &Cluster, mode: ClusterMode, number: usize) -> bool {
     }
 }
 
+/// Returns the nodes of all shards, with the primaries last.
+fn replicas_first(shards: &[Vec<usize>]) -> Vec<usize> {
+    let ranks = (0..shards[0].len()).rev();
+    // The first shard, which has the failovers, comes last: by then, other voters have the release too.
+    let order = ranks.flat_map(|rank| shards.iter().rev().map(move |nodes| nodes[rank]));
+    order.collect()
+}
+
 impl Rollout<'_> {
     /// Waits for health and for further acknowledged writes. Returns the shards.
     #[track_caller]
@@ -182,31 +201,73 @@ impl Rollout<'_> {
         settled_shards(&self.cluster, self.options.mode)
     }
 
-    /// Restarts each node as `release`, replicas first. Returns how many new commands were refused meanwhile.
-    fn roll(&mut self, release: Release) -> usize {
-        let shards = self.settle();
-        let ranks = (0..shards[0].len()).rev();
-        // The first shard, which has the failovers, comes last: by then, other voters have the release too.
-        let order = ranks.flat_map(|rank| shards.iter().rev().map(move |nodes| nodes[rank]));
+    fn restart_as(&mut self, number: usize, release: Release) {
         let server = match release {
             Release::Old => Server::AlmandineAt(self.options.old_binary.clone()),
             Release::New => Server::Almandine,
         };
-        let (mut refusals, mut failovers) = (0, BTreeSet::new());
-        for number in order {
+        let restarted = self.cluster.restart_as(number, server);
+        restarted.expect("the node restarts");
+        self.releases[number] = release;
+    }
+
+    /// Upgrades one replica among nodes that it must refuse. It keeps its keys, and they keep serving.
+    fn upgrade_alone(&mut self, replica: usize) {
+        let count_keys = |cluster: &Cluster| cluster.call_ok(replica, "DBSIZE").integer();
+        let keys_before = count_keys(&self.cluster);
+        self.cluster.allow_warning(REFUSAL);
+        self.cluster.stop(replica);
+        self.restart_as(replica, Release::New);
+        let cluster = &self.cluster;
+        cluster.node(replica).wait_for_log(REFUSAL);
+        self.writers.wait_for_progress(cluster);
+        assert!(
+            !has_quorum(cluster, self.options.mode, replica),
+            "node {replica} has joined the old nodes\n{}",
+            cluster.logs()
+        );
+        // The writers delete no key.
+        let keys = count_keys(cluster);
+        assert!(
+            keys >= keys_before,
+            "node {replica} has {keys:?} of {keys_before:?} keys\n{}",
+            cluster.logs()
+        );
+        (self.log)(&format!(
+            "node {replica} refuses the old nodes and keeps its keys; they still accept writes"
+        ));
+    }
+
+    /// Stops all nodes, and then starts them with the new binary.
+    fn upgrade_at_once(&mut self, shards: &[Vec<usize>]) {
+        let started = Instant::now();
+        // The replicas stop first, so that no primary switches over. They also start first, and must then wait for the
+        // primaries, which may have later writes.
+        let order = replicas_first(shards);
+        for &number in &order {
             self.cluster.stop(number);
-            let restarted = self.cluster.restart_as(number, server.clone());
-            restarted.expect("the node restarts");
-            self.releases[number] = release;
+        }
+        for &number in &order {
+            self.restart_as(number, Release::New);
+        }
+        self.settle();
+        (self.log)(&format!("upgrade: {:.1?}", started.elapsed()));
+    }
+
+    /// Restarts each node as `release`.
+    fn roll(&mut self, release: Release) {
+        let shards = self.settle();
+        let mut failovers = BTreeSet::new();
+        for number in replicas_first(&shards) {
+            self.cluster.stop(number);
+            self.restart_as(number, release);
             self.settle();
-            refusals += self.try_new_features();
             if shards[0].contains(&number) {
-                refusals += self.fail_over_between_releases(&shards[0], &mut failovers);
+                self.fail_over_between_releases(&shards[0], &mut failovers);
             }
         }
         let expected = if self.allows_kills() { 4 } else { 2 };
         assert_eq!(failovers.len(), expected, "only {failovers:?} have run");
-        refusals
     }
 
     /// In async mode, a kill may lose acknowledged writes in any release.
@@ -215,13 +276,12 @@ impl Rollout<'_> {
     }
 
     /// Promotes and then kills each node of `shard` that is alone on its release, so that any successor has the other.
-    /// Records each failover with the release of the new primary, and returns the number of refused commands.
+    /// Records each failover with the release of the new primary.
     fn fail_over_between_releases(
         &mut self,
         shard: &[usize],
         failovers: &mut BTreeSet<(Failover, Release)>,
-    ) -> usize {
-        let mut refusals = 0;
+    ) {
         for &lone in shard {
             let differs = |number: &usize| self.releases[*number] != self.releases[lone];
             let others = Vec::from_iter(shard.iter().copied().filter(differs));
@@ -232,12 +292,10 @@ impl Rollout<'_> {
                 failovers.insert(self.switch_over(others[0]));
             }
             failovers.insert(self.switch_over(lone));
-            refusals += self.try_new_features();
             if self.allows_kills() {
                 failovers.insert(self.kill(lone, &others));
             }
         }
-        refusals
     }
 
     fn switch_over(&self, target: usize) -> (Failover, Release) {
@@ -286,82 +344,16 @@ impl Rollout<'_> {
         self.writers.wait_for_progress(&self.cluster);
         (kind, after)
     }
-
-    /// Checks that upgraded nodes refuse what the old release lacks, if a node runs that. Returns how many commands.
-    fn try_new_features(&self) -> usize {
-        if !self.releases.contains(&Release::Old) {
-            return 0;
-        }
-        self.settle();
-        let upgraded = (0..self.cluster.count()).filter(|&it| self.releases[it] == Release::New);
-        let mut refusals = 0;
-        for number in upgraded {
-            for (line, reason) in self.new_commands(number) {
-                let reply = self.cluster.call(number, &line);
-                let text = reply.text().unwrap_or_default();
-                assert!(
-                    reply.is_error() && text.contains(&format!("a release without {reason}")),
-                    "node {number}: {line}: {reply:?}
-{}",
-                    self.cluster.logs()
-                );
-                refusals += 1;
-            }
-        }
-        refusals
-    }
-
-    /// Returns the commands that an upgraded node must refuse, each with the name of its feature in the error.
-    fn new_commands(&self, number: usize) -> Vec<(String, &'static str)> {
-        let (is_primary, mut commands) = (self.cluster.is_primary(number), Vec::new());
-        for (feature, line, reason) in NEW_COMMANDS {
-            if is_primary && !self.old_version.supports(feature) {
-                commands.push((line.to_owned(), reason));
-            }
-        }
-        if self.options.mode == ClusterMode::Cluster && !self.old_version.supports(Feature::Managed)
-        {
-            commands.push((
-                "CLUSTER LAYOUT SET SHARDS 2 REPLICAS 2".to_owned(),
-                "this feature",
-            ));
-            if is_primary {
-                // The first shard, which has slot 0, consists of the nodes 0 and 3.
-                let slot = if number.is_multiple_of(3) {
-                    SLOTS - 1
-                } else {
-                    0
-                };
-                commands.push((
-                    format!("CLUSTER MIGRATION IMPORT {slot} {slot}"),
-                    "this feature",
-                ));
-            }
-        }
-        commands
-    }
 }
 
-/// Checks that nothing is refused any longer, and migrates slots under load.
-fn use_new_features(cluster: &Cluster, mode: ClusterMode, log: fn(&str)) {
-    let primary = settled_shards(cluster, mode)[0][0];
-    if mode == ClusterMode::Cluster {
-        // With one release on all nodes, their replies must agree again.
-        cluster.wait_until_healthy();
-        let version = || {
-            cluster
-                .cluster_info(0, "cluster_version")
-                .expect("CLUSTER INFO has the version")
-        };
-        let (before, writers) = (version(), Writers::start(cluster, "migrations"));
-        cluster.migrate(cluster.owner_of(SLOTS - 1), 0..=2047);
-        cluster.layout("SET SHARDS 3 REPLICAS 1");
-        cluster.wait_for_shape(3, 1);
-        assert!(version() > before, "the cluster version is still {before}");
-        let tally = writers.finish_without_errors(cluster);
-        log(&format!("during the migrations: {tally}"));
-    }
-    for (_, line, _) in NEW_COMMANDS {
-        cluster.call_ok(primary, line);
-    }
+/// Migrates slots under load, with log entries that the deployment has not used before.
+fn migrate_slots(cluster: &Cluster, log: fn(&str)) {
+    // With one release on all nodes, their replies must agree again.
+    cluster.wait_until_healthy();
+    let writers = Writers::start(cluster, "migrations");
+    cluster.migrate(cluster.owner_of(SLOTS - 1), 0..=2047);
+    cluster.layout("SET SHARDS 3 REPLICAS 1");
+    cluster.wait_for_shape(3, 1);
+    let tally = writers.finish_without_errors(cluster);
+    log(&format!("during the migrations: {tally}"));
 }

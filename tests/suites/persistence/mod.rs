@@ -5,6 +5,7 @@
 //!   quotas.rs         a member on btrfs with a quota and compression
 //!   sync_errors.rs    fsync failures, injected with strace
 //!   foreign_files.rs  files of other servers load with identical values, or the node names the key and changes no file
+//!   golden.rs         the data directories of earlier releases
 //! ```
 //!
 //! `data/golden/rdb` holds the keys of `src/contents/samples.rs` as written by several servers. These files must always
@@ -16,6 +17,7 @@ mod cancelled_saves;
 mod damaged_log;
 mod disk_full;
 mod foreign_files;
+mod golden;
 mod quotas;
 mod rdb;
 mod routine_operations;

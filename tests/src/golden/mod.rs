@@ -1,23 +1,23 @@
-//! Reads and writes the archives in `data/golden/releases`, which hold what earlier releases have stored and sent.
+//! The archives in `data/golden/releases`, which hold what earlier releases have stored and sent.
+//!
+//! ```text
+//!   expected.rs  the description of a capture
+//!   resume.rs    starts nodes on a capture, and compares them with its description
+//!   stored.rs    what a metadata store records, read without a node
+//! ```
 //!
 //! `examples/capture_golden` writes an archive, and it never changes afterwards. It is named `VERSION.tar.zst`, or
 //! `VERSION-COMMIT.tar.zst` if several builds share that version. `tar -xf` unpacks it:
 //!
 //! ```text
-//!   /SCENARIO-killed/   a capture: the directories 0, 1, ... of the nodes after `kill -9`, and expected.txt
-//!   /SCENARIO-stopped/  the same after SHUTDOWN
-//!   /bus/*.msgpack      one body of each kind of bus message that the scenarios cause
-//!   /bus/*.stream       the greeting and first frames of both directions of one connection
+//!   /SCENARIO-killed/     a capture: the directories 0, 1, ... of the nodes after `kill -9`, and expected.txt
+//!   /SCENARIO-stopped/    the same after SHUTDOWN
+//!   /SCENARIO-compacted/  the same after `kill -9`, with the scenario's log entries compacted into a Raft snapshot
+//!   /bus/*.msgpack        one body of each kind of bus message that the scenarios cause; optional before 0.10.0
+//!   /bus/*.stream         the greeting and first frames of both directions of one connection
 //! ```
 //!
 //! Lock files and the ballast are left out, and a file named `NAME.padded-to-LENGTH` is stored without its trailing zeros.
-//! `expected.txt` has these lines:
-//!
-//! ```text
-//!   args ARGUMENTS        of all nodes
-//!   node ID PRIMARY       the next node: its ID, and the number of its primary; `-` for none
-//!   read COMMAND = REPLY  what that node holds
-//! ```
 //!
 //! The other files in `data/golden` never change either. A number in a name is the version of the format, or the
 //! cluster version:
@@ -25,7 +25,6 @@
 //! ```text
 //!   migration-4.hex               the migration messages, one per line
 //!   *.msgpack, endpoint-11        the messages, records and log entries that a version has added
-//!   endpoint-revision-2           the endpoint's messages that 0.8.5 has added
 //!   capabilities.msgpack          the reply to a rehearsal
 //!   search-16, console-17         a log entry of search, and a node's report
 //!   backup-1, backup-2, backup-3  backups of two shards; the last has one database
@@ -36,13 +35,22 @@
 //!                                 time-series.txt has Redis Stack's replies for it
 //! ```
 
-use std::collections::BTreeMap;
+mod expected;
+pub mod resume;
+pub mod stored;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use crate::resp::Value;
+use almandine_cluster::version::ClusterVersion;
 
+pub use self::expected::{Expected, ExpectedNode};
+use crate::resp::{Client, ClientError, Value};
+
+/// The length of the greeting that opens a bus connection.
+pub const GREETING_LEN: usize = 57;
 const EXTENSION: &str = ".tar.zst";
 const COMPRESSION_LEVEL: i32 = 19;
 const PADDING_MARK: &str = ".padded-to-";
@@ -57,17 +65,6 @@ pub struct Release {
     /// The version, followed by the commit if that is needed.
     pub name: String,
     files: Files,
-}
-
-pub struct Expected {
-    pub args: Vec<String>,
-    pub nodes: Vec<ExpectedNode>,
-}
-
-pub struct ExpectedNode {
-    pub id: Option<String>,
-    pub primary: Option<usize>,
-    pub reads: Vec<(String, String)>,
 }
 
 impl Release {
@@ -158,8 +155,23 @@ impl Release {
     /// Returns the description of a capture such as `group-killed`, if the release has it.
     pub fn expected(&self, capture: &str) -> Option<Expected> {
         let bytes = self.files.get(&Path::new(capture).join("expected.txt"))?;
-        Some(parse_expected(&String::from_utf8_lossy(bytes)))
+        Some(Expected::parse(&String::from_utf8_lossy(bytes)))
     }
+
+    /// Returns the names of the captures, such as `group-killed`.
+    pub fn captures(&self) -> BTreeSet<&str> {
+        let descriptions = self.files.keys().filter(|it| it.ends_with("expected.txt"));
+        descriptions
+            .filter_map(|path| path.parent()?.to_str())
+            .collect()
+    }
+}
+
+/// Whether this version accepts the node that has sent these bytes, which start with its bus greeting.
+pub fn is_accepted_peer(stream: &[u8]) -> bool {
+    let greeting = stream.get(..GREETING_LEN).unwrap_or_default();
+    let field = greeting.windows(6).find(|it| it.starts_with(b"vers:"));
+    field.is_some_and(|it| ClusterVersion(it[5]) >= ClusterVersion::PREVIOUS)
 }
 
 fn archives() -> PathBuf {
@@ -185,30 +197,6 @@ fn entries(dir: &Path) -> Vec<PathBuf> {
     paths
 }
 
-fn parse_expected(text: &str) -> Expected {
-    let (mut args, mut nodes) = (Vec::new(), Vec::new());
-    for line in text.lines() {
-        match line.split_once(' ') {
-            Some(("args", words)) => args = words.split(' ').map(str::to_owned).collect(),
-            Some(("node", words)) => {
-                let (id, primary) = words.split_once(' ').expect("an ID and a primary");
-                nodes.push(ExpectedNode {
-                    id: (id != "-").then(|| id.to_owned()),
-                    primary: primary.parse().ok(),
-                    reads: Vec::new(),
-                });
-            }
-            Some(("read", words)) => {
-                let (command, reply) = words.split_once(" = ").expect("a command and a reply");
-                let node: &mut ExpectedNode = nodes.last_mut().expect("a node");
-                node.reads.push((command.to_owned(), reply.to_owned()));
-            }
-            _ => panic!("unknown line in expected.txt: {line}"),
-        }
-    }
-    Expected { args, nodes }
-}
-
 /// Returns the files under a directory.
 pub fn read_tree(dir: &Path) -> Files {
     let mut files = Files::new();
@@ -231,6 +219,25 @@ pub fn write_tree(dir: &Path, files: &Files) {
         fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
         fs::write(path, bytes).expect("a copy");
     }
+}
+
+/// Runs commands that `; ` separates, and returns the last reply. Double quotes enclose an argument with spaces.
+///
+/// # Errors
+/// Fails if the connection does.
+pub fn run_commands(client: &mut Client, commands: &str) -> Result<Value, ClientError> {
+    let mut reply = Value::Null;
+    for command in commands.split("; ") {
+        let mut args = Vec::new();
+        for (index, part) in command.split('"').enumerate() {
+            match index.is_multiple_of(2) {
+                true => args.extend(part.split_whitespace()),
+                false => args.push(part),
+            }
+        }
+        reply = client.call(&args)?;
+    }
+    Ok(reply)
 }
 
 pub fn flatten(value: Value) -> String {

@@ -125,7 +125,7 @@ impl OwnAddress {
         self.unknown_ticks == 0
     }
 
-    /// Returns the change of the client address to propose. It is refused until every member supports it.
+    /// Returns the change of the client address to propose.
     fn client_change(&mut self, is_idle: bool, local: &LocalNode) -> Option<Change> {
         let node = local.id();
         let address = self.for_clients?;

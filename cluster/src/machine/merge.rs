@@ -172,8 +172,7 @@ impl Machine {
         }
     }
 
-    /// Starts the merge if every member is reachable and supports it. Earlier releases do not; they are recognized
-    /// because they announce no zone, not even an empty one.
+    /// Starts the merge if every member is reachable. One that has not announced its location has had no link yet.
     fn start_merge(&mut self, via: Joining) {
         let mut members = self.topology().members().keys();
         let are_ready = members

@@ -8,7 +8,7 @@ use crate::id::NodeId;
 use crate::location::Location;
 use crate::planted::Bug;
 use crate::topology::Topology;
-use crate::version::{ClusterVersion, Feature};
+use crate::version::ClusterVersion;
 use crate::view::Verdict;
 
 /// How long a voter must be unreachable before it is replaced (5 s).
@@ -23,7 +23,7 @@ pub(super) struct Peers {
     failed: BTreeSet<NodeId>,
     /// What timeouts must add for the most distant peer.
     allowance_ms: u64,
-    /// Announced regions and zones. They are not in the log, which earlier releases must be able to read.
+    /// Announced regions and zones.
     locations: BTreeMap<NodeId, Location>,
     /// The highest version of log entries and bus messages that each connected peer supports.
     versions: BTreeMap<NodeId, ClusterVersion>,
@@ -89,11 +89,6 @@ impl Peers {
         self.version(node).is_some_and(|theirs| theirs < version)
     }
 
-    /// Whether `node` is connected and does not support `feature`.
-    pub(super) fn lacks(&self, node: NodeId, feature: Feature) -> bool {
-        self.version(node).is_some_and(|it| !it.supports(feature))
-    }
-
     pub(super) fn has_locations(&self, local: &LocalNode) -> bool {
         let mut members = local.topology().members().keys();
         members.any(|&node| self.location(node).is_some_and(Location::is_specified))
@@ -106,15 +101,11 @@ impl Peers {
 
     /// Whether `node` has yet to announce its location, as it does on each new link and then every two seconds.
     pub(super) fn awaits_location(&self, node: NodeId, local: &LocalNode) -> bool {
-        let will_announce = match self.version(node) {
-            Some(version) => version.supports(Feature::Managed),
-            // In a large cluster, only the voters have links to all members.
-            None => {
-                self.silence(node).is_none()
-                    && (local.raft().is_voter() || !local.topology().is_large())
-            }
-        };
-        will_announce && self.location(node).is_none()
+        // In a large cluster, only the voters have links to all members.
+        let expects_link = self.silence(node).is_none()
+            && (local.raft().is_voter() || !local.topology().is_large());
+        let is_linked = self.version(node).is_some();
+        (is_linked || expects_link) && self.location(node).is_none()
     }
 
     pub(super) fn placement<'a>(&'a self, local: &'a LocalNode, is_settled: bool) -> Placement<'a> {

@@ -11,16 +11,10 @@ use crate::record::Joining;
 use crate::refusal::Refusal;
 use crate::slot::SlotSet;
 use crate::topology::Change;
-use crate::version::Feature;
 
 impl Machine {
     pub(super) fn refuse_slots(&mut self, request: &JoinRequest) {
         let applicant = &request.admission;
-        let node = applicant.node;
-        if self.peers.lacks(node, Feature::SlotClaims) {
-            let refusal = Refusal::NeedsUpgrade(node);
-            return self.meets.fail(node, &refusal, &mut self.local);
-        }
         let body = Body::SlotsTaken {
             join_seq: applicant.join_seq,
             slots: self.local.taken_slots(request),
@@ -44,10 +38,8 @@ impl Machine {
             // With keys that are newer than the attempt, MEET continues: the other node may now be the one to join.
             let refusal = Refusal::JoinLosesSlots;
             self.meets.fail(via, &refusal, &mut self.local);
-            if !self.peers.lacks(via, Feature::SlotClaims) {
-                self.local
-                    .send_to(via, Some(address), Body::SlotsKept(slots));
-            }
+            self.local
+                .send_to(via, Some(address), Body::SlotsKept(slots));
         }
     }
 
@@ -80,7 +72,7 @@ mod tests {
     use crate::encoding::encode;
 
     #[test]
-    fn the_messages_of_cluster_version_8_keep_their_bytes() {
+    fn the_messages_keep_their_bytes() {
         let messages = [
             Body::SlotsTaken {
                 join_seq: 7,

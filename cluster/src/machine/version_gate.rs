@@ -2,24 +2,18 @@
 
 use super::Machine;
 use crate::frame::Body;
-use crate::raft::state::{Proposal, Request};
-use crate::topology::Change;
+use crate::raft::state::Request;
+use crate::version::ClusterVersion;
 
 impl Machine {
     /// Whether the Raft leader may append `request`. If a member prevents it, the proposer receives that member's ID.
     pub(super) fn check_version(&mut self, request: &Request) -> bool {
         let (required, myself) = (request.proposal.version(), self.local.id());
-        if required <= self.topology().version() || required <= self.local.raft().log_version() {
+        if required <= ClusterVersion::PREVIOUS || required <= self.local.raft().log_version() {
             return true;
         }
-        // A member that is down may return with any release. Every release can apply a change of users, which must not
-        // wait for a failed host.
-        let is_users = matches!(
-            &request.proposal,
-            Proposal::Change(Change::Settings(update)) if update.entries.keys().all(|it| it.kind.is_account())
-        );
+        // A member that is down may return with the oldest version that the bus accepts.
         let members = self.topology().members().keys().copied();
-        let members = members.filter(|&node| !is_users || self.peers.version(node).is_some());
         let mut doubtful = members
             .filter(|&node| node != myself && self.peers.version(node) < Some(required))
             .peekable();

@@ -39,9 +39,9 @@
 //! - Only one group of a name ever serves, and it has the keys of the backup.
 //!
 //! One seed in 23 runs migrations and the planner under faults; `--reshaping` runs only those. A quarter of them start
-//! with one node of cluster version 1, which must get no newer log entry until it is upgraded. Every slot must have one
-//! owner and at most one writer, durable writes must survive, and the layout must converge. `--grow N` grows a cluster
-//! in three zones, measures its traffic and stops one zone.
+//! with one node of the previous cluster version, which must get no newer log entry until it is upgraded. Every slot
+//! must have one owner and at most one writer, durable writes must survive, and the layout must converge. `--grow N`
+//! grows a cluster in three zones, measures its traffic and stops one zone.
 
 mod data;
 mod durability;

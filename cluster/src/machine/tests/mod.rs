@@ -9,6 +9,7 @@ mod generations;
 mod groups;
 mod layouts;
 mod proposals;
+mod spares;
 mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -71,7 +71,7 @@ fn form(world: &mut World, rng: &mut Rng, starts_mixed: bool) -> Result<(), Stri
     world.serve_clients(settings)?;
     let old_host = starts_mixed.then(|| rng.below(world.len()));
     if let Some(host) = old_host {
-        world.hosts[host].version = ClusterVersion::BASE;
+        world.hosts[host].version = ClusterVersion::PREVIOUS;
     }
     for host in 0..world.len() {
         world.exchange_announcements(host);
@@ -99,10 +99,14 @@ fn form(world: &mut World, rng: &mut Rng, starts_mixed: bool) -> Result<(), Stri
     Ok(())
 }
 
-/// Declares layouts while hosts crash and `old_host` cannot decode such entries, and then upgrades that host.
+/// Proposes entries of the newest version while hosts crash and `old_host` cannot decode them, and then upgrades that host.
 fn upgrade_late(world: &mut World, rng: &mut Rng, old_host: usize) -> Result<(), String> {
     for _ in 0..6 {
-        declare(world, rng.below(world.len()), 2, 1);
+        let host = rng.below(world.len());
+        if world.member_count(host) > 1 {
+            let (node, key) = (world.node_id(host), None);
+            world.propose(host, Proposal::Change(Change::SetMemberKey { node, key }));
+        }
         world.run_for(rng.below(600) as u64)?;
         let victim = [old_host, rng.below(world.len())][rng.below(2)];
         world.crash(victim, rng.below(1_000) as u64);

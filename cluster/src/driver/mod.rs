@@ -18,12 +18,12 @@ use std::sync::Arc;
 
 pub use self::detector::{DataSource, DetectorDriver, DetectorInput, NodeView};
 use self::role::Roles;
-pub use self::role::{DataRole, SyncSource};
 use self::switchover_offer::{SwitchoverOffer, SwitchoverRequest};
 use crate::bootstrap::{self, Bootstrap, Greeting, IncompatiblePeer, LocalData};
 use crate::failover::{self, Now};
 use crate::frame::{Body, Frame};
 use crate::id::NodeId;
+pub use crate::machine::{DataRole, SyncSource};
 use crate::machine::{Event, Machine, Proposal};
 use crate::slot::SlotSet;
 use crate::topology::Topology;

@@ -8,8 +8,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::proposals::Proposer;
-use super::{LocalNode, Machine, Proposal};
+use super::LocalNode;
 use crate::id::NodeId;
 use crate::topology::{Address, Change, ClientAddress};
 
@@ -101,7 +100,11 @@ impl OwnAddress {
         self.confirmed_ticks = CONFIRMATION_TICKS;
     }
 
-    fn tick(&mut self, local: &LocalNode) {
+    pub(super) fn is_unobserved(&self) -> bool {
+        self.unobserved_ticks > 0
+    }
+
+    pub(super) fn tick(&mut self, local: &LocalNode) {
         let known = self.current(local).ip;
         self.confirmed_ticks = self.confirmed_ticks.saturating_sub(1);
         let is_observed = self.observed.values().any(|&ip| Some(ip) == known);
@@ -117,7 +120,7 @@ impl OwnAddress {
     }
 
     /// The `Hello` that names this node's IP may have been lost, and replicas cannot connect without one.
-    fn is_query_due(&mut self, local: &LocalNode) -> bool {
+    pub(super) fn is_query_due(&mut self, local: &LocalNode) -> bool {
         if self.current(local).ip.is_some() || local.topology().members().len() < 2 {
             return false;
         }
@@ -125,8 +128,26 @@ impl OwnAddress {
         self.unknown_ticks == 0
     }
 
+    /// Returns the change to propose if the topology has another address.
+    pub(super) fn change(&self, local: &LocalNode) -> Option<Change> {
+        let (node, address) = (local.id(), self.current(local));
+        (local.member(node)?.address != address).then_some(Change::SetAddress { node, address })
+    }
+
+    /// Returns the peers to send an uncommitted address to. They pass it on, because there may be no link to the Raft
+    /// leader yet.
+    pub(super) fn tick_announcement(&mut self, is_outdated: bool) -> Vec<NodeId> {
+        let is_due = is_outdated && self.outdated_ticks.is_multiple_of(ANNOUNCE_TICKS);
+        self.outdated_ticks = if is_outdated {
+            self.outdated_ticks + 1
+        } else {
+            0
+        };
+        self.observed.keys().copied().filter(|_| is_due).collect()
+    }
+
     /// Returns the change of the client address to propose.
-    fn client_change(&mut self, is_idle: bool, local: &LocalNode) -> Option<Change> {
+    pub(super) fn client_change(&mut self, is_idle: bool, local: &LocalNode) -> Option<Change> {
         let node = local.id();
         let address = self.for_clients?;
         self.retry_ticks = self.retry_ticks.saturating_sub(1);
@@ -140,56 +161,5 @@ impl OwnAddress {
         }
         self.retry_ticks = ANNOUNCE_TICKS;
         Some(Change::SetClientAddress { node, address })
-    }
-}
-
-impl Machine {
-    /// Returns the address at which peers reach this node, as far as it knows.
-    pub(crate) fn address(&self) -> Address {
-        self.own_address.current(&self.local)
-    }
-
-    /// Returns the current address if no peer observes it. The caller can confirm it by connecting to it.
-    pub fn unconfirmed_address(&self) -> Option<Address> {
-        (self.own_address.unobserved_ticks > 0).then(|| self.address())
-    }
-
-    pub(super) fn tick_address(&mut self) {
-        self.own_address.tick(&self.local);
-        if self.own_address.is_query_due(&self.local) {
-            for peer in self.local.other_members() {
-                self.local.send(peer, self.hello_body(None, false));
-            }
-        }
-        self.announce_address();
-        let is_idle = self.proposals.is_idle();
-        if let Some(change) = self.own_address.client_change(is_idle, &self.local) {
-            self.propose(Proposer::Internal, Proposal::Change(change));
-        }
-    }
-
-    /// Proposes the current address if the topology has another one. Also announces it to connected peers, which pass
-    /// it on, because there may be no link to the Raft leader yet.
-    fn announce_address(&mut self) {
-        let node = self.local.id();
-        let address = self.address();
-        let member = self.local.member(node);
-        if member.is_none_or(|member| member.address == address) {
-            self.own_address.outdated_ticks = 0;
-            return;
-        }
-        let age = self.own_address.outdated_ticks;
-        if age.is_multiple_of(ANNOUNCE_TICKS) {
-            for &peer in self.own_address.observed.keys() {
-                // Marked as a reply (`true`), so that the peer sends no `Hello` back.
-                self.local.send(peer, self.hello_body(None, true));
-            }
-        }
-        self.own_address.outdated_ticks += 1;
-        // A join request carries the address.
-        if self.local.has_log() && self.proposals.is_idle() && !self.local.is_joining() {
-            let change = Change::SetAddress { node, address };
-            self.propose(Proposer::Internal, Proposal::Change(change));
-        }
     }
 }

@@ -11,13 +11,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Effect, LocalNode, Machine, NodeOptions};
+use super::{LocalNode, NodeOptions};
 use crate::adoption::{AdoptedConfig, AdoptedConfigs};
 use crate::frame::Body;
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::nodes_conf::NodesConf;
-use crate::raft::RaftNode;
 use crate::raft::state::State;
+use crate::raft::{Log, RaftNode};
 use crate::record::{Generation, Identity};
 use crate::topology::Address;
 
@@ -46,18 +46,12 @@ pub(super) struct Adoption {
     age: u32,
 }
 
-impl Machine {
-    /// Returns the highest epoch that this node can have written to `nodes.conf`.
-    ///
-    /// The stored commit index lags behind the applied one, so after a restart [`Machine::topology`] can be older than the topology
-    /// that the node showed before. The entries in between are in its log.
-    pub fn logged_epoch(&self) -> u64 {
-        self.local.raft().logged_epoch()
-    }
-
-    /// Starts adopting the cluster that `conf` describes. The node keeps its node ID. Fails if the file is
-    /// inconsistent.
-    pub fn adopt(conf: NodesConf, options: NodeOptions) -> Result<(Machine, Vec<Effect>), String> {
+impl Adoption {
+    /// Also returns the node as it waits, with an empty log. Fails if the file is inconsistent.
+    pub(super) fn new(
+        conf: NodesConf,
+        options: &NodeOptions,
+    ) -> Result<(Adoption, LocalNode), String> {
         let local = AdoptedConfig {
             address: options.address.clone(),
             conf,
@@ -88,69 +82,33 @@ impl Machine {
         };
         let required = configs.required_nodes(&topology);
         let raft = RaftNode::new(raft_id, RaftNode::empty_log(State::new(topology)))?;
-        let ids = super::IdGenerator::new(options.seed);
-        // The empty range means that no Raft entries are stored.
-        let mut machine = Machine::from_parts(identity, raft, options.address, ids, 1..1);
-        let adoption = machine.adoption.insert(Adoption {
+        let adoption = Adoption {
             local,
             configs,
             peer_ages: BTreeMap::new(),
             required,
             needs_check: false,
             age: 0,
-        });
-        if adoption.check(&machine.local) {
-            machine.create_adopted_cluster(None);
-        }
-        let effects = machine.local.take_effects();
-        Ok((machine, effects))
-    }
-
-    /// Returns the nodes whose `nodes.conf` is still missing, or `None` if no adoption is in progress.
-    pub fn nodes_missing_from_import(&self) -> Option<BTreeSet<NodeId>> {
-        let adoption = self.adoption.as_ref()?;
-        Some(adoption.missing())
-    }
-
-    pub(super) fn is_adopting(&self) -> bool {
-        self.adoption.is_some()
-    }
-
-    /// Handles a peer's `nodes.conf`. A node that is already in the new cluster invites the sender.
-    pub(super) fn on_adopted_config(&mut self, from: NodeId, config: AdoptedConfig) {
-        if config.conf.myself != from {
-            self.dropped_frames += 1;
-            return;
-        }
-        let Some(adoption) = &mut self.adoption else {
-            let member = self.local.member(from);
-            if member.is_some_and(|member| !self.local.is_in_raft_config(member.raft_id)) {
-                // Marked as a reply (`true`), so that the peer sends no `Hello` back.
-                self.local.send(from, self.hello_body(None, true));
-            }
-            return;
         };
-        let known = adoption.local.conf.nodes.contains_key(&from);
-        if !known && !config.conf.nodes.contains_key(&self.local.id()) {
-            self.dropped_frames += 1;
-            return;
-        }
-        let was_present = adoption.is_present(&from);
-        adoption.peer_ages.insert(from, 0);
-        adoption.needs_check |= adoption.configs.insert(config) || !was_present;
+        Ok((adoption, LocalNode::new(identity, raft)))
     }
 
-    pub(super) fn create_adopted_cluster(&mut self, client: Option<u64>) {
-        let cluster = ClusterId::new(self.ids.id());
-        let adoption = self.adoption.as_ref();
-        let Some(topology) = adoption.and_then(|adoption| adoption.configs.topology(cluster))
-        else {
-            return;
-        };
-        let node = self.local.id();
-        let Some(raft_id) = topology.member(node).map(|member| member.raft_id) else {
-            return;
-        };
+    /// Records the `nodes.conf` of a peer, if either file lists the other node.
+    pub(super) fn receive(&mut self, config: AdoptedConfig, local: &mut LocalNode) {
+        let from = config.conf.myself;
+        let known = self.local.conf.nodes.contains_key(&from);
+        if !known && !config.conf.nodes.contains_key(&local.id()) {
+            return local.drop_frame();
+        }
+        let was_present = self.is_present(&from);
+        self.peer_ages.insert(from, 0);
+        self.needs_check |= self.configs.insert(config) || !was_present;
+    }
+
+    /// Returns the identity and the log of the cluster that the received files describe.
+    pub(super) fn cluster(&self, cluster: ClusterId, local: &LocalNode) -> Option<(Identity, Log)> {
+        let (node, topology) = (local.id(), self.configs.topology(cluster)?);
+        let raft_id = topology.member(node)?.raft_id;
         let identity = Identity {
             cluster,
             generation: Generation {
@@ -159,14 +117,12 @@ impl Machine {
             },
             raft_id,
             joining: None,
-            ..self.identity().clone()
+            ..local.identity().clone()
         };
         let log = RaftNode::initial_log(raft_id, State::new(topology));
-        self.replace_log(identity, log, Vec::new(), client);
+        Some((identity, log))
     }
-}
 
-impl Adoption {
     /// Returns whether this node must create the cluster now.
     pub(super) fn tick(&mut self, address: Address, local: &mut LocalNode) -> bool {
         self.local.address = address;
@@ -190,7 +146,7 @@ impl Adoption {
     }
 
     /// Returns whether all required nodes are present and this node has the lowest ID.
-    fn check(&mut self, local: &LocalNode) -> bool {
+    pub(super) fn check(&mut self, local: &LocalNode) -> bool {
         let Some(topology) = self.configs.topology(NO_CLUSTER) else {
             return false;
         };
@@ -205,7 +161,7 @@ impl Adoption {
         *node == self.local.conf.myself || age.is_some_and(|&age| age < PEER_TIMEOUT_TICKS)
     }
 
-    fn missing(&self) -> BTreeSet<NodeId> {
+    pub(super) fn missing(&self) -> BTreeSet<NodeId> {
         let missing = self.required.iter().filter(|node| !self.is_present(node));
         missing.copied().collect()
     }

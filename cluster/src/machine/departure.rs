@@ -1,21 +1,23 @@
 //! Leaving a cluster after CLUSTER FORGET or CLUSTER RESET. The node becomes a single-node cluster again.
 
-use super::proposals::Proposer;
-use super::{LocalNode, Machine, REQUEST_TIMEOUT_TICKS, admission, group};
+use super::join::group;
+use super::status::Voters;
+use super::{LocalNode, REQUEST_TIMEOUT_TICKS, admission};
 use crate::frame::Body;
 use crate::id::{ClusterId, NodeId, ShardId};
-use crate::raft::RaftNode;
-use crate::raft::state::{Proposal, State};
+use crate::id_generator::IdGenerator;
+use crate::raft::state::State;
+use crate::raft::{Log, RaftNode};
 use crate::record::{Generation, Identity};
-use crate::refusal::Refusal;
-use crate::topology::{Role, Topology};
+use crate::topology::{Address, Role, Topology};
 
 /// The state with which a node leaves its cluster.
 #[derive(Debug, Default)]
 pub(super) struct Departure {
     /// Ticks until a Raft leader that has been removed steps down.
     step_down_ticks: Option<u32>,
-    pending_reset: Option<PendingReset>,
+    pending_reset: Option<Reset>,
+    reset_age: u32,
     /// Whether the node was a replica when it was last a member.
     was_replica: bool,
     /// Remaining ticks of [`JOIN_DELAY_TICKS`].
@@ -35,9 +37,21 @@ impl Departure {
         self.step_down_ticks = None;
     }
 
-    /// Cancels a pending CLUSTER RESET and returns its client.
-    pub(super) fn cancel_reset(&mut self) -> Option<u64> {
-        self.pending_reset.take().map(|reset| reset.client)
+    pub(super) fn is_resetting(&self) -> bool {
+        self.pending_reset.is_some()
+    }
+
+    /// Keeps `reset` until this node's removal is committed.
+    pub(super) fn defer_reset(&mut self, reset: Reset) {
+        (self.pending_reset, self.reset_age) = (Some(reset), 0);
+    }
+
+    pub(super) fn take_reset(&mut self) -> Option<Reset> {
+        self.pending_reset.take()
+    }
+
+    pub(super) fn delay_join(&mut self) {
+        self.join_delay = JOIN_DELAY_TICKS;
     }
 
     /// Returns whether the topology lists this node under its current Raft ID, and if so records whether it is a
@@ -74,19 +88,69 @@ impl Departure {
 
     /// Returns whether the node must leave without waiting for its removal to commit.
     pub(super) fn tick_reset(&mut self) -> bool {
-        self.pending_reset.as_mut().is_some_and(|reset| {
-            reset.age += 1;
-            reset.age > REQUEST_TIMEOUT_TICKS
-        })
+        self.reset_age += u32::from(self.is_resetting());
+        self.is_resetting() && self.reset_age > REQUEST_TIMEOUT_TICKS
+    }
+
+    /// Returns the identity and the log of the cluster that this node forms alone, after `reset` or else its removal.
+    pub(super) fn single_node(
+        &self,
+        reset: Option<Reset>,
+        address: &Address,
+        ids: &mut IdGenerator,
+        local: &LocalNode,
+    ) -> (Identity, Log) {
+        let is_hard = reset.is_some_and(|reset| reset.is_hard);
+        let shard = local.identity().shard;
+        let mut identity = Identity {
+            cluster: ClusterId::new(ids.id()),
+            raft_id: 1,
+            joining: None,
+            sponsor: None,
+            newer_generation: None,
+            ..local.identity().clone()
+        };
+        if is_hard {
+            identity.node = NodeId::new(ids.id());
+            let new_shard = ShardId::new(ids.id());
+            identity.shard = identity.group.as_deref().map_or(new_shard, group::shard);
+            identity.join_seq = 0;
+        }
+        identity.generation = Generation {
+            counter: 1,
+            creator: identity.node,
+        };
+        let admission = admission(&identity, address);
+        let mut topology = match is_hard {
+            true => Topology::single_node(identity.cluster, identity.shard, admission),
+            false => {
+                // Unapplied entries count too: they may have been committed while the node was down. A group removes
+                // only replicas, so a node that it removed was one, whatever role it last knew of.
+                let was_removed =
+                    identity.group.is_some() && reset.is_none() && !local.is_newly_admitted();
+                let was_replica = self.was_replica
+                    || was_removed
+                    || local.raft().is_replica_at_log_end(local.id());
+                let topology = local.topology();
+                topology.after_soft_reset(identity.cluster, shard, admission, was_replica)
+            }
+        };
+        if identity.group.is_some() && topology.owns_keys(identity.node) {
+            topology.assign_all_slots(identity.node);
+        }
+        // The intended cluster size (the layout) is still set only if the old cluster never finished forming. It
+        // carries over.
+        topology.set_layout(local.topology().layout());
+        let log = RaftNode::initial_log(1, State::new(topology));
+        (identity, log)
     }
 }
 
-/// A CLUSTER RESET in progress.
-#[derive(Debug)]
-struct PendingReset {
-    client: u64,
-    is_hard: bool,
-    age: u32,
+/// A client's CLUSTER RESET.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Reset {
+    pub(super) client: u64,
+    pub(super) is_hard: bool,
 }
 
 /// Interval at which a node that receives no Raft messages checks whether it is still a member (1 s).
@@ -101,114 +165,33 @@ const JOIN_DELAY_TICKS: u32 = 80;
 /// How long an admitted node waits for Raft messages before it reverts to a single-node cluster (10 s).
 const FIRST_SNAPSHOT_TIMEOUT_TICKS: u32 = 400;
 
-impl Machine {
-    /// Queries a peer when Raft messages stop. A learner sends nothing unprompted, so it would not otherwise learn that
-    /// it was removed while it was down.
-    pub(super) fn tick_membership_query(&mut self) {
-        if self.is_adopting() {
-            return;
-        }
-        let silence = self.contact.tick_silence(self.local.raft());
-        if silence == 0 || !silence.is_multiple_of(MEMBERSHIP_QUERY_TICKS) {
-            return;
-        }
-        if self.local.is_newly_admitted() && silence > FIRST_SNAPSHOT_TIMEOUT_TICKS {
-            // The node has not taken part in Raft yet. If it is a member after all, the leader resends `Accepted` and
-            // the node withdraws.
-            return self.leave();
-        }
-        let raft_id = self.local.raft().id();
-        let mut attempt = silence / MEMBERSHIP_QUERY_TICKS;
-        if self.local.has_log() && self.topology().is_large() {
-            // A silent leader must not make every learner open a link to every other.
-            let voters = self.voters().voters;
-            if !attempt.is_multiple_of(VOTER_QUERIES) && !voters.is_empty() {
-                let voter = voters[attempt as usize % voters.len()];
-                if voter != self.local.id() {
-                    self.local.send(voter, Body::MembershipQuery { raft_id });
-                }
-                return;
+/// Queries a peer when Raft messages stop. A learner sends nothing unprompted, so it would not otherwise learn that
+/// it was removed while it was down. Returns whether the node must leave.
+pub(super) fn query_membership(silence: u32, local: &mut LocalNode) -> bool {
+    if silence == 0 || !silence.is_multiple_of(MEMBERSHIP_QUERY_TICKS) {
+        return false;
+    }
+    if local.is_newly_admitted() && silence > FIRST_SNAPSHOT_TIMEOUT_TICKS {
+        // The node has not taken part in Raft yet. If it is a member after all, the leader resends `Accepted` and
+        // the node withdraws.
+        return true;
+    }
+    let raft_id = local.raft().id();
+    let mut attempt = silence / MEMBERSHIP_QUERY_TICKS;
+    if local.has_log() && local.topology().is_large() {
+        // A silent leader must not make every learner open a link to every other.
+        let voters = Voters::of(local).voters;
+        if !attempt.is_multiple_of(VOTER_QUERIES) && !voters.is_empty() {
+            let voter = voters[attempt as usize % voters.len()];
+            if voter != local.id() {
+                local.send(voter, Body::MembershipQuery { raft_id });
             }
-            attempt /= VOTER_QUERIES;
+            return false;
         }
-        if let Some((node, address)) = self.local.pick_peer(attempt) {
-            self.local
-                .send_to(node, address, Body::MembershipQuery { raft_id });
-        }
+        attempt /= VOTER_QUERIES;
     }
-
-    /// Leaves the cluster and completes a pending CLUSTER RESET.
-    pub(super) fn leave(&mut self) {
-        match self.departure.pending_reset.take() {
-            Some(reset) => self.become_single_node(reset.is_hard, Some(reset.client)),
-            None => {
-                if self.is_current() {
-                    self.departure.join_delay = JOIN_DELAY_TICKS;
-                }
-                self.become_single_node(false, None)
-            }
-        }
+    if let Some((node, address)) = local.pick_peer(attempt) {
+        local.send_to(node, address, Body::MembershipQuery { raft_id });
     }
-
-    /// Starts a new single-node cluster, and replies to `client` once it is durable.
-    fn become_single_node(&mut self, is_hard: bool, client: Option<u64>) {
-        self.fail_proposals();
-        let shard = self.identity().shard;
-        let mut identity = Identity {
-            cluster: ClusterId::new(self.ids.id()),
-            raft_id: 1,
-            joining: None,
-            sponsor: None,
-            newer_generation: None,
-            ..self.identity().clone()
-        };
-        if is_hard {
-            identity.node = NodeId::new(self.ids.id());
-            let new_shard = ShardId::new(self.ids.id());
-            identity.shard = identity.group.as_deref().map_or(new_shard, group::shard);
-            identity.join_seq = 0;
-        }
-        identity.generation = Generation {
-            counter: 1,
-            creator: identity.node,
-        };
-        let admission = admission(&identity, &self.address());
-        let mut topology = match is_hard {
-            true => Topology::single_node(identity.cluster, identity.shard, admission),
-            false => {
-                // Unapplied entries count too: they may have been committed while the node was down. A group removes
-                // only replicas, so a node that it removed was one, whatever role it last knew of.
-                let was_removed =
-                    identity.group.is_some() && client.is_none() && !self.local.is_newly_admitted();
-                let was_replica = self.departure.was_replica
-                    || was_removed
-                    || self.local.raft().is_replica_at_log_end(self.local.id());
-                let topology = self.topology();
-                topology.after_soft_reset(identity.cluster, shard, admission, was_replica)
-            }
-        };
-        if identity.group.is_some() && topology.owns_keys(identity.node) {
-            topology.assign_all_slots(identity.node);
-        }
-        // The intended cluster size (the layout) is still set only if the old cluster never finished forming. It
-        // carries over.
-        topology.set_layout(self.topology().layout());
-        let log = RaftNode::initial_log(1, State::new(topology));
-        self.replace_log(identity, log, Vec::new(), client);
-    }
-
-    pub(super) fn reset(&mut self, client: u64, is_hard: bool) {
-        if self.departure.pending_reset.is_some() {
-            return self.local.reply(client, Err(Refusal::AlreadyResetting));
-        }
-        if self.topology().members().len() <= 1 || self.is_adopting() {
-            return self.become_single_node(is_hard, Some(client));
-        }
-        self.departure.pending_reset = Some(PendingReset {
-            client,
-            is_hard,
-            age: 0,
-        });
-        self.propose(Proposer::Internal, Proposal::Leave);
-    }
+    false
 }

@@ -9,12 +9,16 @@
 //! The primary of a pair accepts FORCE too while the other node is unreachable. It cannot otherwise settle a switchover
 //! that was interrupted, or take that node out of the in-sync set.
 
-use super::leader_contact::QUORUM_TIMEOUT_TICKS;
-use super::proposals::Proposer;
-use super::{LocalNode, Machine, REQUEST_TIMEOUT_TICKS};
+use super::leader_contact::{LeaderContact, QUORUM_TIMEOUT_TICKS};
+use super::peers::Peers;
+use super::proposals::Proposals;
+use super::status::{self, Voters};
+use super::{LocalNode, REQUEST_TIMEOUT_TICKS};
 use crate::failover::VoterSets;
 use crate::id::NodeId;
-use crate::raft::state::{Proposal, Warrant};
+use crate::planted::Bug;
+use crate::raft::state::Warrant;
+use crate::raft::{LogGap, NewGeneration};
 use crate::record::{Generation, Identity, LocalState, Retained, Takeover};
 use crate::refusal::Refusal;
 use crate::topology::{Applied, Change, Role};
@@ -28,9 +32,30 @@ pub(super) struct ForceRequest {
     pub(super) is_in_sync: bool,
 }
 
-/// A forced failover in progress.
-#[derive(Debug)]
+/// The parts of the node that a step of [`ForcedFailover`] uses.
+pub(super) struct Context<'a> {
+    pub(super) local: &'a mut LocalNode,
+    pub(super) local_state: &'a mut LocalState,
+    pub(super) proposals: &'a mut Proposals,
+    pub(super) peers: &'a Peers,
+    pub(super) contact: &'a LeaderContact,
+    pub(super) is_current: bool,
+}
+
+/// What the node must do to become primary.
+pub(super) enum Step {
+    Propose(Change),
+    ReplaceLog(Box<(Identity, NewGeneration)>),
+}
+
+/// The forced failover in progress, if any.
+#[derive(Debug, Default)]
 pub(super) struct ForcedFailover {
+    attempt: Option<Attempt>,
+}
+
+#[derive(Debug)]
+struct Attempt {
     request: ForceRequest,
     age: u32,
     stage: Stage,
@@ -69,174 +94,226 @@ impl LocalState {
     }
 }
 
-/// Whether this node is the primary of a pair whose other node is unreachable.
-fn is_lone_primary(machine: &Machine) -> bool {
-    let (myself, topology) = (machine.local.id(), machine.topology());
-    let partner = machine.voters().partner(myself, topology);
-    topology.is_primary(myself) && partner.is_some_and(|node| machine.peers.silence(node).is_some())
+impl Context<'_> {
+    /// Whether this node is the primary of a pair whose other node is unreachable.
+    fn is_lone_primary(&self) -> bool {
+        let (myself, topology) = (self.local.id(), self.local.topology());
+        let partner = Voters::of(self.local).partner(myself, topology);
+        topology.is_primary(myself)
+            && partner.is_some_and(|node| self.peers.silence(node).is_some())
+    }
 }
 
-impl Machine {
-    pub(super) fn start_forced_failover(&mut self, request: ForceRequest) {
-        if self.is_adopting() && request.is_takeover {
-            // Create the cluster without the missing nodes.
-            return self.create_adopted_cluster(Some(request.client));
-        }
+impl ForcedFailover {
+    pub(super) fn start(&mut self, request: ForceRequest, cx: &mut Context<'_>) -> Option<Step> {
         // A node that its own topology lists as primary accepts the request if that topology may be stale, and it
         // accepts TAKEOVER to recover from a lost quorum.
-        let accepts_as_primary = !self.is_current()
-            || is_lone_primary(self)
-            || (request.is_takeover && self.contact.has_lost_quorum());
-        let outcome = match self.topology().role(self.local.id()) {
-            _ if self.is_adopting() => Err(Refusal::AdoptionIncomplete),
-            _ if self.forced_failover.is_some() => Err(Refusal::AlreadyForcing),
+        let accepts_as_primary = !cx.is_current
+            || cx.is_lone_primary()
+            || (request.is_takeover && cx.contact.has_lost_quorum());
+        let outcome = match cx.local.topology().role(cx.local.id()) {
+            _ if self.attempt.is_some() => Err(Refusal::AlreadyForcing),
             Some(Role::Primary(_)) if !accepts_as_primary => Err(Refusal::NotReplica),
             Some(Role::Primary(_) | Role::Replica(_)) => Ok(()),
             Some(Role::Witness) => Err(Refusal::Witness),
             None => Err(Refusal::NotMember),
         };
         if let Err(refusal) = outcome {
-            return self.local.reply(request.client, Err(refusal));
+            cx.local.reply(request.client, Err(refusal));
+            return None;
         }
-        self.forced_failover = Some(ForcedFailover {
+        self.attempt = Some(Attempt {
             request,
             age: 0,
             stage: Stage::Waiting,
         });
-        self.advance_forced_failover();
+        self.advance(cx)
     }
 
     /// Skips the wait for a Raft leader if the exited primary is the other of two voters, so that none can be elected.
-    pub(super) fn on_primary_drained(&mut self, primary: NodeId) {
-        let voters = VoterSets::settled([self.local.id(), primary]);
-        if let Some(failover) = &self.forced_failover
-            && failover.stage != Stage::GenerationStarted
-            && self.voter_sets() == voters
-        {
-            self.start_generation(failover.request);
+    pub(super) fn on_primary_drained(
+        &mut self,
+        primary: NodeId,
+        cx: &mut Context<'_>,
+    ) -> Option<Step> {
+        let attempt = self.attempt.as_ref()?;
+        let voters = VoterSets::settled([cx.local.id(), primary]);
+        if attempt.stage == Stage::GenerationStarted || status::voter_sets(cx.local) != voters {
+            return None;
         }
+        self.start_generation(attempt.request, cx)
     }
 
-    pub(super) fn tick_forced_failover(&mut self) {
-        self.contact.tick_leaderless(self.local.raft());
-        if let Some(failover) = &mut self.forced_failover {
-            failover.age += 1;
-            self.advance_forced_failover();
-        }
+    pub(super) fn tick(&mut self, cx: &mut Context<'_>) -> Option<Step> {
+        self.attempt.as_mut()?.age += 1;
+        self.advance(cx)
     }
 
-    fn advance_forced_failover(&mut self) {
-        let Some(ForcedFailover {
+    fn advance(&mut self, cx: &mut Context<'_>) -> Option<Step> {
+        let Attempt {
             request,
             age,
             ref stage,
-        }) = self.forced_failover
-        else {
-            return;
-        };
+        } = *self.attempt.as_ref()?;
         let is_waiting = matches!(stage, Stage::Waiting | Stage::OutcomeUnknown(_));
-        if matches!(stage, Stage::OutcomeUnknown(_)) && self.topology().is_primary(self.local.id())
+        if matches!(stage, Stage::OutcomeUnknown(_))
+            && cx.local.topology().is_primary(cx.local.id())
         {
-            return self.on_promotion_result(Ok(Applied::Done));
+            self.on_result(Ok(Applied::Done), cx.local_state, cx.proposals, cx.local);
+            return None;
         }
         if *stage == Stage::GenerationStarted {
-            return;
+            return None;
         }
         // A node that is joining a newer generation is about to have a leader.
-        let is_rejoining = self.local.is_superseded() || !self.local.has_log();
+        let is_rejoining = cx.local.is_superseded() || !cx.local.has_log();
         let lacks_quorum = match request.is_takeover {
-            true => (self.contact.is_leaderless() && !is_rejoining) || age >= QUORUM_TIMEOUT_TICKS,
-            false => self.contact.has_lost_quorum(),
+            true => (cx.contact.is_leaderless() && !is_rejoining) || age >= QUORUM_TIMEOUT_TICKS,
+            false => cx.contact.has_lost_quorum(),
         };
         if lacks_quorum {
-            self.start_generation(request);
+            self.start_generation(request, cx)
         } else if age > REQUEST_TIMEOUT_TICKS {
-            self.finish_forced_failover(Err(Refusal::ForceUncommitted));
-        } else if is_waiting && self.is_current() && !is_lone_primary(self) {
-            self.propose_promotion();
+            self.fail(Refusal::ForceUncommitted, cx)
+        } else if is_waiting && cx.is_current && !cx.is_lone_primary() {
+            self.propose_promotion(request, cx)
+        } else {
+            None
         }
     }
 
-    fn propose_promotion(&mut self) {
-        let (Some(takeover), Some(failover)) =
-            (self.local.pending_takeover(), &mut self.forced_failover)
-        else {
+    fn propose_promotion(&mut self, request: ForceRequest, cx: &mut Context<'_>) -> Option<Step> {
+        let Some(takeover) = cx.local.pending_takeover() else {
             // The current topology shows that the node is already primary.
-            return self.finish_forced_failover(Err(Refusal::NotReplica));
+            return self.fail(Refusal::NotReplica, cx);
         };
-        let is_takeover = failover.request.is_takeover;
-        if !failover.request.is_in_sync && !is_takeover {
-            return self.finish_forced_failover(Err(Refusal::ForcedNotInSync));
+        let is_takeover = request.is_takeover;
+        if !request.is_in_sync && !is_takeover {
+            return self.fail(Refusal::ForcedNotInSync, cx);
         }
-        failover.stage = Stage::Proposed(is_takeover.then_some(takeover));
-        let change = Change::forced(takeover.shard, takeover.epoch, self.local.id(), is_takeover);
-        self.propose(Proposer::Failover, Proposal::Change(change));
+        self.attempt.as_mut()?.stage = Stage::Proposed(is_takeover.then_some(takeover));
+        let change = Change::forced(takeover.shard, takeover.epoch, cx.local.id(), is_takeover);
+        Some(Step::Propose(change))
     }
 
     /// Handles the result of the promotion proposal.
-    pub(super) fn on_promotion_result(&mut self, outcome: Result<Applied, Refusal>) {
-        if let Some(failover) = &mut self.forced_failover
-            && let Stage::Proposed(takeover) | Stage::OutcomeUnknown(takeover) = failover.stage
+    pub(super) fn on_result(
+        &mut self,
+        outcome: Result<Applied, Refusal>,
+        local_state: &mut LocalState,
+        proposals: &mut Proposals,
+        local: &mut LocalNode,
+    ) {
+        if let Some(attempt) = &mut self.attempt
+            && let Stage::Proposed(takeover) | Stage::OutcomeUnknown(takeover) = attempt.stage
         {
             match outcome {
-                Ok(_) => self.local_state.takeover = takeover.or(self.local_state.takeover),
+                Ok(_) => local_state.takeover = takeover.or(local_state.takeover),
                 Err(Refusal::OutcomeUnknown) => {
-                    return failover.stage = Stage::OutcomeUnknown(takeover);
+                    return attempt.stage = Stage::OutcomeUnknown(takeover);
                 }
                 Err(_) => {}
             }
         }
-        self.finish_forced_failover(outcome);
+        self.finish(outcome, proposals, local);
     }
 
-    pub(super) fn finish_forced_failover(&mut self, outcome: Result<Applied, Refusal>) {
-        self.proposals.abandon_failover();
-        if let Some(failover) = self.forced_failover.take() {
-            self.local.reply(failover.request.client, outcome);
+    pub(super) fn finish(
+        &mut self,
+        outcome: Result<Applied, Refusal>,
+        proposals: &mut Proposals,
+        local: &mut LocalNode,
+    ) {
+        proposals.abandon_failover();
+        if let Some(attempt) = self.attempt.take() {
+            local.reply(attempt.request.client, outcome);
         }
     }
 
-    fn start_generation(&mut self, request: ForceRequest) {
-        let Identity { node, join_seq, .. } = *self.identity();
-        let raft = self.local.raft();
-        let warrant = self.local_state.warrant(request, self.identity());
-        let create = |()| raft.new_generation(node, join_seq, warrant);
-        let generation = match self.local.may_start_generation(request).and_then(create) {
-            Ok(generation) => generation,
-            Err(refusal) => return self.finish_forced_failover(Err(refusal)),
+    fn fail(&mut self, refusal: Refusal, cx: &mut Context<'_>) -> Option<Step> {
+        self.finish(Err(refusal), cx.proposals, cx.local);
+        None
+    }
+
+    fn start_generation(&mut self, request: ForceRequest, cx: &mut Context<'_>) -> Option<Step> {
+        let warrant = cx.local_state.warrant(request, cx.local.identity());
+        let create = |()| next_generation(warrant, cx.local);
+        let next = match may_start_generation(request, cx.local).and_then(create) {
+            Ok(next) => next,
+            Err(refusal) => return self.fail(refusal, cx),
         };
-        let newer = self.identity().newer_generation;
-        let highest_seen = newer.map_or(0, |newer| newer.counter);
-        let identity = Identity {
-            generation: Generation {
-                counter: self.identity().generation.counter.max(highest_seen) + 1,
-                creator: self.local.id(),
-            },
-            raft_id: generation.raft_id,
-            joining: None,
-            sponsor: None,
-            newer_generation: None,
-            ..self.identity().clone()
-        };
-        self.proposals.abandon_failover();
-        if let Some(failover) = &mut self.forced_failover {
-            failover.stage = Stage::GenerationStarted;
-        }
+        cx.proposals.abandon_failover();
+        self.attempt.as_mut()?.stage = Stage::GenerationStarted;
         if request.is_takeover
-            && let Some(takeover) = self.local.pending_takeover()
+            && let Some(takeover) = cx.local.pending_takeover()
         {
-            self.local_state.takeover = Some(takeover);
+            cx.local_state.takeover = Some(takeover);
         }
-        self.replace_log(identity, generation.log, generation.results, None);
+        Some(Step::ReplaceLog(Box::new(next)))
     }
 
     /// Completes the failover once this node is the Raft leader of the generation that it started.
-    pub(super) fn check_forced_failover(&mut self) {
-        let has_started = |failover: &ForcedFailover| failover.stage == Stage::GenerationStarted;
-        if self.forced_failover.as_ref().is_some_and(has_started)
-            && self.local.raft().is_established_sole_leader()
+    pub(super) fn check(&mut self, proposals: &mut Proposals, local: &mut LocalNode) {
+        let has_started = |attempt: &Attempt| attempt.stage == Stage::GenerationStarted;
+        if self.attempt.as_ref().is_some_and(has_started)
+            && local.raft().is_established_sole_leader()
         {
-            self.finish_forced_failover(Ok(Applied::Done));
+            self.finish(Ok(Applied::Done), proposals, local);
         }
     }
+}
+
+fn may_start_generation(request: ForceRequest, local: &LocalNode) -> Result<(), Refusal> {
+    if local.is_newly_admitted() {
+        return Err(Refusal::JustJoined);
+    }
+    let topology = local.topology();
+    let shard = topology.role(local.id()).and_then(Role::shard);
+    let slots = shard.and_then(|shard| topology.shards().get(&shard));
+    if slots.is_none_or(|shard| shard.slots.is_empty()) {
+        return Err(Refusal::NoSlotsToTake);
+    }
+    if request.is_takeover {
+        return Ok(());
+    }
+    if local.is_superseded() {
+        return Err(Refusal::Superseded);
+    }
+    match local.raft().possible_gap()? {
+        Some(LogGap::Voters(count)) => Err(Refusal::NoQuorum(count)),
+        Some(LogGap::NotVoter) => Err(Refusal::NotVoter),
+        None if !request.is_in_sync => Err(Refusal::ForcedNotInSync),
+        None => Ok(()),
+    }
+}
+
+/// Returns the identity and the log with which this node continues as the only voter.
+fn next_generation(
+    warrant: Warrant,
+    local: &LocalNode,
+) -> Result<(Identity, NewGeneration), Refusal> {
+    let (old, raft) = (local.identity(), local.raft());
+    let new = raft.new_generation(old.node, old.join_seq, warrant)?;
+    let highest_seen = old.newer_generation.map_or(0, |newer| newer.counter);
+    let generation = Generation {
+        counter: old.generation.counter.max(highest_seen) + 1,
+        creator: old.node,
+    };
+    // The other members rejoin only a generation that is higher than theirs.
+    assert!(generation > old.generation && Some(generation) > old.newer_generation);
+    // Any other voter could elect a leader from a log that does not have the promotion.
+    assert_eq!(new.log.conf().voters, [new.raft_id]);
+    // The lost leader may have acknowledged any entry of the old log, and clients may have seen its epoch.
+    assert!(new.log.applied() >= raft.log().last() && new.log.commit() == new.log.applied());
+    let epoch = new.log.state().topology.current_epoch;
+    assert!(epoch >= raft.logged_epoch() || Bug::DroppedTail.is_planted());
+    let identity = Identity {
+        generation,
+        raft_id: new.raft_id,
+        joining: None,
+        sponsor: None,
+        newer_generation: None,
+        ..old.clone()
+    };
+    Ok((identity, new))
 }

@@ -15,8 +15,7 @@
 
 use std::net::IpAddr;
 
-use super::join::JoinAttempt;
-use super::meet::sponsor;
+use super::join::{Joins, sponsor};
 use super::{Effect, Machine};
 use crate::frame::{Body, Frame};
 use crate::id::{ClusterId, NodeId};
@@ -48,7 +47,7 @@ impl Machine {
         let generation = self.identity().generation;
         match self.local.rejoin_sponsor(leader, generation) {
             Some(joining) => self.abandon_log(generation, joining),
-            None => self.dropped_frames += 1,
+            None => self.local.drop_frame(),
         }
     }
 
@@ -64,18 +63,17 @@ impl Machine {
             self.local.set_incarnation(last.incarnation + 1);
             self.read_index.reset();
             self.store.persist_identity(&mut self.local);
-        } else if self.has_lost_log()
-            && self.join_attempt.is_stalled()
-            && let Some(joining) = self.identity().joining.clone()
-        {
-            self.persist_joining(joining);
+        } else if self.has_lost_log() && self.joins.is_stalled() {
+            self.with_joins(Joins::renew);
         }
     }
 
     /// Abandons the local log, whatever it contains, and starts joining `generation`.
     fn abandon_log(&mut self, generation: Generation, joining: Joining) {
+        // A node that turned back to a lower generation could serve next to the primary of the higher one.
+        assert!(Some(generation) > self.identity().newer_generation);
         self.local.supersede(generation, joining);
-        self.join_attempt = JoinAttempt::default();
+        self.joins.on_superseded();
         self.departure.cancel_step_down();
         self.membership.clear();
         self.read_index.reset();

@@ -22,8 +22,8 @@ impl Inbox {
         self.ticks
     }
 
-    /// Queues `event`. A full inbox refuses a client's request; it drops any other event and returns false.
-    pub(super) fn defer(&mut self, event: Event, local: &mut LocalNode) -> bool {
+    /// Queues `event`. A full inbox refuses a client's request; it drops any other event.
+    pub(super) fn defer(&mut self, event: Event, local: &mut LocalNode) {
         match event {
             Event::Tick => self.ticks += 1,
             event if self.events.len() < INBOX_MAX => self.events.push_back(event),
@@ -31,9 +31,8 @@ impl Inbox {
             | Event::Meet { client, .. }
             | Event::Reset { client, .. }
             | Event::Force { client, .. } => local.reply(client, Err(Refusal::DiskBehind)),
-            _ => return false,
+            _ => local.drop_frame(),
         }
-        true
     }
 
     /// Returns the next deferred event, unless a write is in flight.

@@ -2,15 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::forced_failover::ForceRequest;
-use super::peers::Peers;
 use super::placement::RaftRole;
 use super::{Effect, admission};
 use crate::frame::{Body, ClusterSummary, Frame, Hello, VERSION};
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::planted::Bug;
-use crate::raft::state::{JoinRequest, Membership};
-use crate::raft::{LogGap, RaftNode, ReadyBatch};
+use crate::raft::state::JoinRequest;
+use crate::raft::{RaftNode, ReadyBatch};
 use crate::record::{Generation, Identity, Joining, Takeover};
 use crate::refusal::{Obstacle, Refusal};
 use crate::slot::SlotSet;
@@ -26,6 +24,7 @@ pub(crate) struct LocalNode {
     /// The last reported value of [`LocalNode::pending_demotions`].
     reported_demotions: BTreeSet<NodeId>,
     effects: Vec<Effect>,
+    dropped_frames: u64,
 }
 
 impl LocalNode {
@@ -36,6 +35,7 @@ impl LocalNode {
             routes: BTreeMap::new(),
             reported_demotions: BTreeSet::new(),
             effects: Vec::new(),
+            dropped_frames: 0,
         }
     }
 
@@ -141,6 +141,14 @@ impl LocalNode {
         self.effects.push(Effect::Send { to, address, frame });
     }
 
+    pub(super) fn drop_frame(&mut self) {
+        self.dropped_frames += 1;
+    }
+
+    pub(super) fn dropped_frames(&self) -> u64 {
+        self.dropped_frames
+    }
+
     pub(super) fn take_effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.effects)
     }
@@ -216,6 +224,10 @@ impl LocalNode {
         node.or_else(|| self.routes.get(&id).copied())
     }
 
+    pub(super) fn leader(&self) -> Option<NodeId> {
+        self.node_of(self.raft.leader())
+    }
+
     /// Picks a peer that may have newer state, round-robin by `attempt`.
     pub(super) fn pick_peer(&self, attempt: u32) -> Option<(NodeId, Option<Address>)> {
         let mut candidates = Vec::new();
@@ -268,19 +280,6 @@ impl LocalNode {
         };
         self.send(node, Body::Accepted { raft_id, join_seq });
         true
-    }
-
-    /// Removes a Raft ID that belongs to no member. One is left behind if a node is removed while it is being
-    /// readmitted.
-    pub(super) fn remove_orphaned_id(&mut self) -> bool {
-        let conf = self.raft.log().conf();
-        let mut ids = conf.voters.iter().chain(&conf.learners);
-        let is_orphaned = |&&id: &&RaftId| self.topology().member_by_raft_id(id).is_none();
-        let Some(&orphan) = ids.find(is_orphaned).filter(|&&id| id != self.raft.id()) else {
-            return false;
-        };
-        self.raft
-            .propose_membership(orphan, &Membership::Supersede(orphan))
     }
 
     /// Returns the primaries that an unapplied, possibly committed failover entry would demote.
@@ -376,7 +375,7 @@ impl LocalNode {
         is_same_group && cluster != self.identity.cluster && self.has_log() && is_outranked
     }
 
-    /// Returns the slots that the applicant would lose. In a group it becomes a replica, and `group.rs` decides.
+    /// Returns the slots that the applicant would lose. In a group it becomes a replica, and `join/group.rs` decides.
     pub(super) fn taken_slots(&self, request: &JoinRequest) -> SlotSet {
         if request.slots.is_empty()
             || self.identity.group.is_some()
@@ -406,57 +405,12 @@ impl LocalNode {
         })
     }
 
-    pub(super) fn may_start_generation(&self, request: ForceRequest) -> Result<(), Refusal> {
-        if self.is_newly_admitted() {
-            return Err(Refusal::JustJoined);
-        }
-        let topology = self.topology();
-        let shard = topology.role(self.identity.node).and_then(Role::shard);
-        let slots = shard.and_then(|shard| topology.shards().get(&shard));
-        if slots.is_none_or(|shard| shard.slots.is_empty()) {
-            return Err(Refusal::NoSlotsToTake);
-        }
-        if request.is_takeover {
-            return Ok(());
-        }
-        if self.is_superseded() {
-            return Err(Refusal::Superseded);
-        }
-        match self.raft.possible_gap()? {
-            Some(LogGap::Voters(count)) => Err(Refusal::NoQuorum(count)),
-            Some(LogGap::NotVoter) => Err(Refusal::NotVoter),
-            None if !request.is_in_sync => Err(Refusal::ForcedNotInSync),
-            None => Ok(()),
-        }
-    }
-
     /// Does nothing unless this node is the Raft leader and `node` a voter.
     pub(super) fn transfer_leadership_to(&mut self, node: NodeId) {
         let voters = &self.raft.log().conf().voters;
         let id = self.member(node).map(|member| member.raft_id);
         if let Some(id) = id.filter(|id| self.raft.is_leader() && voters.contains(id)) {
             self.raft.transfer_leader(id);
-        }
-    }
-
-    /// Transfers Raft leadership so that another leader can remove this node. Returns whether it took a step toward
-    /// that.
-    pub(super) fn transfer_leadership(&mut self, peers: &Peers) -> bool {
-        let voters = self.raft.log().conf().voters.clone();
-        let other_voters = voters.iter().filter(|&&voter| voter != self.raft.id());
-        let matched = |voter: RaftId| self.raft.progress_of(voter).map(|(matched, _)| matched);
-        let successor = other_voters.copied().max_by_key(|&voter| matched(voter));
-        match successor {
-            Some(successor) => {
-                self.raft.transfer_leader(successor);
-                true
-            }
-            // There is no other voter yet.
-            None => {
-                let learner = peers.placement(self, false).best_learner();
-                let raft = self.raft_mut();
-                learner.is_some_and(|id| raft.propose_membership(id, &Membership::Promote(id)))
-            }
         }
     }
 }

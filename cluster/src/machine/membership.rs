@@ -2,18 +2,18 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 
+use super::LocalNode;
 use super::peers::Peers;
 use super::placement::Primaries;
-use super::proposals::Proposer;
-use super::{LocalNode, Machine};
 use crate::frame::Body;
 use crate::id::NodeId;
 use crate::planted::Bug;
 use crate::raft::state::{JoinRequest, Membership, Proposal, Request};
 use crate::raft::{Message, RaftNode};
 use crate::record::Generation;
-use crate::topology::{Admission, Change, Layout, RaftId};
+use crate::topology::{Admission, Change, RaftId};
 
 /// Interval between notifications to members that do not replicate the log yet (1 s).
 const ANNOUNCE_TICKS: u32 = 40;
@@ -34,6 +34,17 @@ pub(super) struct MembershipQueue {
     /// Remaining ticks of [`TRANSFER_TICKS`].
     transfer_delay: u32,
     primaries: Primaries,
+}
+
+/// What must happen before the last node of a new cluster with regions or zones is admitted.
+pub(super) enum Pairing {
+    /// A location or the result of a proposal is missing.
+    Wait,
+    /// The node needs a `Hello`. If it joins through another member, it has no link to the leader. The greeting opens
+    /// one, on which the node announces its location.
+    Greet(Admission),
+    /// This assignment of a replica must be proposed.
+    Assign(Change),
 }
 
 impl MembershipQueue {
@@ -60,10 +71,6 @@ impl MembershipQueue {
         self.announcement_age = ANNOUNCE_TICKS;
     }
 
-    pub(super) fn request_admission(&mut self, request: JoinRequest) {
-        self.admissions.insert(request.admission.node, request);
-    }
-
     /// Answers or forwards a request to join. Returns whether it was queued.
     pub(super) fn on_join(
         &mut self,
@@ -80,7 +87,7 @@ impl MembershipQueue {
             return false;
         }
         if !local.raft().is_leader() {
-            if let Some(leader) = local.node_of(local.raft().leader()) {
+            if let Some(leader) = local.leader() {
                 let body = Body::Join {
                     applicant,
                     target_generation,
@@ -105,18 +112,34 @@ impl MembershipQueue {
             // The node was admitted and has left since.
             None if local.raft().state().has_joined(node, join_seq) => {}
             Some(Ordering::Less | Ordering::Equal) | None => {
-                self.request_admission(applicant);
+                self.admissions.insert(node, applicant);
                 return true;
             }
         }
         false
     }
 
-    /// Returns whether the request is new.
-    pub(super) fn request_removal(&mut self, request: Request) -> bool {
-        let is_new = !self.removals.contains(&request);
-        self.removals.extend(is_new.then_some(request));
-        is_new
+    /// Appends a proposal to the leader's log, or queues it if it removes a member. Returns whether it was queued.
+    pub(super) fn on_proposal(&mut self, request: Request, local: &mut LocalNode) -> bool {
+        let to_remove = match request.proposal {
+            // A node cannot forget itself. The request is appended as a normal entry, which every node rejects when
+            // applying it.
+            Proposal::Forget(node) if node == request.origin => None,
+            Proposal::Forget(node) => Some(node),
+            Proposal::Leave => Some(request.origin),
+            Proposal::Change(_) => None,
+        };
+        if to_remove.is_some_and(|node| local.member(node).is_some()) {
+            let is_new = !self.removals.contains(&request);
+            self.removals.extend(is_new.then_some(request));
+            return is_new;
+        }
+        // Every entry goes to every member, so appending retries would slow a busy leader further.
+        if !local.raft().has_logged(&request) {
+            // If Raft drops the proposal, its sender retries.
+            local.raft_mut().propose(&request);
+        }
+        false
     }
 
     pub(super) fn send_raft(&self, messages: Vec<Message>, local: &mut LocalNode) {
@@ -135,6 +158,89 @@ impl MembershipQueue {
         }
     }
 
+    /// Starts the next change, if this node is the leader and none is pending. `is_idle` is false while the node has
+    /// proposals without a result.
+    pub(super) fn advance(
+        &mut self,
+        local: &mut LocalNode,
+        peers: &Peers,
+        is_idle: bool,
+    ) -> Option<Pairing> {
+        if !local.has_log() || !local.raft().may_change_members() || local.is_merging() {
+            return None;
+        }
+        // A leader becomes a learner if an earlier leader's proposal to demote it commits after its election. It must
+        // then give up leadership, because voters ignore the failover requests of a learner.
+        if !local.raft().is_voter() {
+            transfer_leadership(local, peers);
+            return None;
+        }
+        if self.remove_next(local, peers) {
+            return None;
+        }
+        if let ControlFlow::Break(pairing) = self.admit_next(local, peers, is_idle) {
+            return pairing;
+        }
+        match orphaned_id(local) {
+            Some(id) => propose(local, id, &Membership::Supersede(id)),
+            None => self.balance_voters(local, peers),
+        }
+        None
+    }
+
+    /// Handles the next queued admission. Breaks if that starts a change or must wait for a pairing.
+    fn admit_next(
+        &mut self,
+        local: &mut LocalNode,
+        peers: &Peers,
+        is_idle: bool,
+    ) -> ControlFlow<Option<Pairing>> {
+        let Some(request) = self.admissions.values().next().cloned() else {
+            return ControlFlow::Continue(());
+        };
+        let Admission { node, join_seq, .. } = request.admission;
+        let known = local
+            .member(node)
+            .map(|member| (member.join_seq, member.raft_id));
+        let is_configured = known.is_some_and(|(_, id)| local.is_in_raft_config(id));
+        match known {
+            Some((seq, _)) if seq > join_seq || (seq == join_seq && is_configured) => {
+                local.send_accepted(node, join_seq);
+            }
+            // The applicant has the node ID of the only voter, which cannot be removed.
+            Some((_, id)) if local.raft().log().conf().voters == [id] => {}
+            Some((_, id)) if is_configured => {
+                propose(local, id, &Membership::Supersede(id));
+                return ControlFlow::Break(None);
+            }
+            // The node was admitted and has left since.
+            None if local.raft().state().has_joined(node, join_seq) => {}
+            None if let slots = local.taken_slots(&request)
+                && !slots.is_empty() =>
+            {
+                let address = Some(request.admission.address);
+                local.send_to(node, address, Body::SlotsTaken { join_seq, slots });
+            }
+            None if let Some(pairing) = next_pairing(&request, local, peers, is_idle) => {
+                // The node repeats its request, so one that has died holds up no admission.
+                if matches!(pairing, Pairing::Greet(_)) {
+                    self.admissions.remove(&node);
+                }
+                return ControlFlow::Break(Some(pairing));
+            }
+            _ => {
+                let raft_id = match known.filter(|_| Bug::ReusedRaftId.is_planted()) {
+                    Some((_, old)) => old,
+                    None => local.topology().next_raft_id(),
+                };
+                propose(local, raft_id, &Membership::Admit(request));
+                return ControlFlow::Break(None);
+            }
+        }
+        self.admissions.remove(&node);
+        ControlFlow::Continue(())
+    }
+
     /// Handles the next queued removal. Returns whether it started a change.
     fn remove_next(&mut self, local: &mut LocalNode, peers: &Peers) -> bool {
         let Some(request) = self.removals.first().cloned() else {
@@ -150,15 +256,11 @@ impl MembershipQueue {
             return local.raft_mut().propose(&request);
         };
         if raft_id == local.raft().id() {
-            return local.transfer_leadership(peers);
-        }
-        if local.raft().log().conf().voters == [raft_id] {
-            return false;
+            return transfer_leadership(local, peers);
         }
         self.removals.remove(0);
-        local
-            .raft_mut()
-            .propose_membership(raft_id, &Membership::Remove(request))
+        propose(local, raft_id, &Membership::Remove(request));
+        true
     }
 
     /// Sends `Accepted` to the nodes whose admission has been applied.
@@ -208,119 +310,80 @@ impl MembershipQueue {
             self.transfer_delay = TRANSFER_TICKS;
             local.raft_mut().transfer_leader(successor);
         } else if let Some((id, change)) = placement.next_change() {
-            local.raft_mut().propose_membership(id, &change);
+            propose(local, id, &change);
         }
     }
 }
 
-impl Machine {
-    pub(super) fn advance_membership(&mut self) {
-        if !self.local.has_log()
-            || !self.local.raft().may_change_members()
-            || self.local.is_merging()
-        {
-            return;
-        }
-        // A leader becomes a learner if an earlier leader's proposal to demote it commits after its election. It must
-        // then give up leadership, because voters ignore the failover requests of a learner.
-        if !self.local.raft().is_voter() {
-            self.local.transfer_leadership(&self.peers);
-            return;
-        }
-        if !self.membership.remove_next(&mut self.local, &self.peers)
-            && !self.admit_next()
-            && !self.local.remove_orphaned_id()
-        {
-            self.membership.balance_voters(&mut self.local, &self.peers);
+/// Proposes a change of the Raft configuration. If Raft drops it, a later [`MembershipQueue::advance`] tries again.
+fn propose(local: &mut LocalNode, id: RaftId, change: &Membership) {
+    let raft = local.raft();
+    let voters = &raft.log().conf().voters;
+    // The quorums of two configurations overlap only if they differ by one voter.
+    assert!(
+        raft.may_change_members(),
+        "{change:?} overlaps another change"
+    );
+    match change {
+        // A node without its log would vote a second time in a term, and count for entries that it lacks.
+        Membership::Admit(_) => assert!(
+            local.topology().member_by_raft_id(id).is_none() || Bug::ReusedRaftId.is_planted(),
+            "Raft ID {id} is in use"
+        ),
+        // A lagging voter would hold up every commit that needs it.
+        Membership::Promote(_) => assert!(
+            raft.progress_of(id)
+                .is_some_and(|(matched, _)| matched >= raft.log().commit()),
+            "learner {id} lacks committed entries"
+        ),
+        Membership::Demote(_) | Membership::Supersede(_) | Membership::Remove(_) => {
+            assert!(*voters != [id], "{change:?} leaves no voter")
         }
     }
+    local.raft_mut().propose_membership(id, change);
+}
 
-    fn admit_next(&mut self) -> bool {
-        let Some(request) = self.membership.admissions.values().next().cloned() else {
-            return false;
-        };
-        let Admission { node, join_seq, .. } = request.admission;
-        let member = self.local.member(node);
-        let known = member.map(|member| (member.join_seq, member.raft_id));
-        let is_configured =
-            member.is_some_and(|member| self.local.is_in_raft_config(member.raft_id));
-        match known {
-            Some((seq, _)) if seq > join_seq || (seq == join_seq && is_configured) => {
-                self.local.send_accepted(node, join_seq);
-            }
-            Some((_, id)) if is_configured => {
-                let change = Membership::Supersede(id);
-                return self.local.raft_mut().propose_membership(id, &change);
-            }
-            // The node was admitted and has left since.
-            None if self.local.raft().state().has_joined(node, join_seq) => {}
-            None if !self.local.taken_slots(&request).is_empty() => self.refuse_slots(&request),
-            None if self.pairs_by_location(&request) => return true,
-            _ => {
-                let raft_id = match known.filter(|_| Bug::ReusedRaftId.is_planted()) {
-                    Some((_, old)) => old,
-                    None => self.topology().next_raft_id(),
-                };
-                let change = Membership::Admit(request);
-                return self.local.raft_mut().propose_membership(raft_id, &change);
-            }
-        }
-        self.membership.admissions.remove(&node);
-        false
+/// Transfers Raft leadership so that another leader can remove this node. Returns whether it took a step toward that.
+fn transfer_leadership(local: &mut LocalNode, peers: &Peers) -> bool {
+    let raft = local.raft();
+    let voters = raft.log().conf().voters.iter().copied();
+    let matched = |&voter: &RaftId| raft.progress_of(voter).map(|(matched, _)| matched);
+    if let Some(successor) = voters.filter(|&id| id != raft.id()).max_by_key(matched) {
+        local.raft_mut().transfer_leader(successor);
+    } else if let Some(id) = peers.placement(local, false).best_learner() {
+        propose(local, id, &Membership::Promote(id));
+    } else {
+        return false;
     }
+    true
+}
 
-    /// Assigns the replicas of a new cluster with regions or zones before its last node is admitted. Returns whether the admission
-    /// must wait.
-    fn pairs_by_location(&mut self, request: &JoinRequest) -> bool {
-        let joiner = &request.admission;
-        if !self.topology().is_completed_by(joiner)
-            || !request.slots.is_empty()
-            || !self.peers.has_locations(&self.local)
-        {
-            return false;
-        }
-        if self.peers.awaits_location(joiner.node, &self.local) {
-            // A node that joins through another member has no link to the leader. The greeting opens one, on which
-            // the node announces its location. It repeats its request, so a node that has died holds up no admission.
-            self.membership.admissions.remove(&joiner.node);
-            let hello = self.hello_body(None, true);
-            self.local
-                .send_to(joiner.node, Some(joiner.address.clone()), hello);
-            return true;
-        }
-        if self.peers.awaits_locations(&self.local) || !self.proposals.is_idle() {
-            return true;
-        }
-        let location = |node| self.peers.location(node);
-        let Some(change) = self.topology().next_pairing(joiner, location) else {
-            return false;
-        };
-        self.propose(Proposer::Internal, Proposal::Change(change));
-        true
-    }
+/// Returns a Raft ID that belongs to no member. One is left behind if a node is removed while it is being readmitted.
+fn orphaned_id(local: &LocalNode) -> Option<RaftId> {
+    let conf = local.raft().log().conf();
+    let mut ids = conf.voters.iter().chain(&conf.learners).copied();
+    let orphan = ids.find(|&id| local.topology().member_by_raft_id(id).is_none());
+    orphan.filter(|&id| id != local.raft().id())
+}
 
-    /// Returns the next assignment of a replica in a restored cluster.
-    pub(crate) fn next_restored_replica(&self, layout: Layout) -> Option<Change> {
-        if !self.peers.has_locations(&self.local) {
-            return self.topology().next_replica();
-        }
-        if self.peers.awaits_locations(&self.local) {
-            return None;
-        }
-        self.topology()
-            .next_restored_pairing(layout, |node| self.peers.location(node))
+/// Returns `None` if the applicant can be admitted.
+fn next_pairing(
+    request: &JoinRequest,
+    local: &LocalNode,
+    peers: &Peers,
+    is_idle: bool,
+) -> Option<Pairing> {
+    let (joiner, topology) = (&request.admission, local.topology());
+    if !topology.is_completed_by(joiner) || !request.slots.is_empty() || !peers.has_locations(local)
+    {
+        return None;
     }
-
-    /// Removes a member that reports being in another cluster, unless it was admitted with a join number higher than
-    /// `join_seq`.
-    pub(super) fn on_join_withdrawn(&mut self, node: NodeId, join_seq: u64) {
-        let member = self.local.member(node);
-        let is_withdrawn = member.is_some_and(|member| member.join_seq <= join_seq);
-        if is_withdrawn && self.is_leader() && self.proposals.is_idle() && !self.local.is_merging()
-        {
-            let flush = Change::FlushSlots { node };
-            self.propose(Proposer::Internal, Proposal::Change(flush));
-            self.propose(Proposer::Internal, Proposal::Forget(node));
-        }
+    if peers.awaits_location(joiner.node, local) {
+        return Some(Pairing::Greet(joiner.clone()));
     }
+    if peers.awaits_locations(local) || !is_idle {
+        return Some(Pairing::Wait);
+    }
+    let change = topology.next_pairing(joiner, |node| peers.location(node));
+    change.map(Pairing::Assign)
 }

@@ -13,79 +13,79 @@
 //! **Calls.** [`Machine::create`] or [`Machine::recover`] comes first, and then [`Machine::handle`] for each event. The
 //! effects must be carried out in order, and each write must be answered with [`Event::Persisted`].
 //!
-//! | module | contents |
+//! **Structure.** Each component keeps its fields private, and receives the parts of the node that it uses as arguments.
+//! `Machine` dispatches events in this file, and runs the steps that span components in five modules:
+//!
+//! | module | steps of `Machine` |
+//! |---|---|
+//! | `generation` | rejoining a higher generation, or after the loss of log entries |
+//! | `ready` | the Raft `Ready` loop and log replacement |
+//! | `requests` | routing proposals to the Raft leader, and their results back |
+//! | `status` | read-only views |
+//! | `transitions` | moving to another cluster |
+//!
+//! | module | component |
 //! |---|---|
 //! | `address` | this node's own address |
 //! | `adoption` | taking over a Redis cluster from its `nodes.conf` files |
-//! | `assignment` | this node's replication role |
+//! | `data_role` | this node's replication role |
 //! | `departure` | leaving after CLUSTER FORGET or RESET |
 //! | `event` | the inputs and outputs |
 //! | `forced_failover` | CLUSTER FAILOVER FORCE and TAKEOVER |
-//! | `generation` | rejoining a higher generation, or after the loss of log entries |
-//! | `group` | join rules for replication groups |
 //! | `inbox` | events deferred during a write |
-//! | `join` | this node's request to join another cluster |
+//! | `join` | CLUSTER MEET, joining another cluster and merging two |
 //! | `leader_contact` | time since the last contact with a Raft leader |
 //! | `local` | this node's identity, Raft log and outbox |
-//! | `meet` | CLUSTER MEET |
 //! | `membership` | admissions, removals and voter changes on the Raft leader |
-//! | `merge` | merging two clusters of several nodes |
 //! | `no_ops` | confirming changes that are already in effect |
 //! | `peers` | reachability, locations and versions of peers |
 //! | `placement` | choosing the voters |
 //! | `proposals` | queueing and retrying this node's proposals |
 //! | `read_index` | whether the local topology is current |
-//! | `ready` | the Raft `Ready` loop and log replacement |
-//! | `slot_claims` | slots that both a joining node and its new cluster claim |
-//! | `status` | read-only views of the Raft state |
 //! | `store` | what the metadata store holds, and the write in flight |
-//! | `takeover` | repeating a takeover that another generation undid |
+//! | `takeover` | a takeover that another generation undid |
 //! | `tick_rate` | slowing the Raft clock on a slow disk |
 //! | `version_gate` | refusing entries that a member cannot decode |
 
 mod address;
 mod adoption;
-mod assignment;
+mod data_role;
 mod departure;
 mod event;
 mod forced_failover;
 mod generation;
-mod group;
 mod inbox;
 mod join;
 mod leader_contact;
 mod local;
-mod meet;
 mod membership;
-mod merge;
 mod no_ops;
 mod peers;
 mod placement;
 mod proposals;
 mod read_index;
 mod ready;
-mod slot_claims;
+mod requests;
 mod status;
 mod store;
 mod takeover;
 mod tick_rate;
+mod transitions;
 mod version_gate;
 
 use std::net::IpAddr;
 
 use self::address::OwnAddress;
 use self::adoption::Adoption;
-pub use self::assignment::Assignment;
-use self::departure::Departure;
+pub use self::data_role::{DataRole, SyncSource};
+use self::departure::{Departure, Reset};
 pub use self::event::{Effect, Event};
 use self::forced_failover::{ForceRequest, ForcedFailover};
 use self::inbox::Inbox;
-use self::join::JoinAttempt;
+use self::join::{Joins, group};
 use self::leader_contact::LeaderContact;
 use self::local::LocalNode;
-use self::meet::Meets;
 use self::membership::MembershipQueue;
-use self::merge::MergeProgress;
 use self::no_ops::NoOps;
 use self::peers::Peers;
 use self::proposals::{Proposals, Proposer};
@@ -103,7 +103,6 @@ use crate::raft::state::State;
 pub use crate::raft::state::{JoinRequest, Proposal, Request, RequestSeq};
 use crate::raft::{COMPACT_ABOVE, InvalidMessage, RaftNode};
 use crate::record::{self, Damaged, Generation, Identity, LocalState, Records};
-use crate::refusal::Refusal;
 use crate::topology::{Address, Admission, Kind, Layout, Topology};
 
 /// The retry interval (200 ms), and the timeout of a client's request (5 s).
@@ -127,7 +126,7 @@ pub struct NodeOptions {
     pub seed: u64,
 }
 
-/// One node's Raft and membership state machine. Each component keeps its fields private to its module.
+/// One node's Raft and membership state machine.
 #[derive(Debug)]
 pub struct Machine {
     // Persisted state.
@@ -141,8 +140,6 @@ pub struct Machine {
     store: StoreState,
     tick_rate: TickRate,
     ids: IdGenerator,
-    /// Number of dropped frames.
-    dropped_frames: u64,
 
     // What this node knows outside the log.
     own_address: OwnAddress,
@@ -155,11 +152,9 @@ pub struct Machine {
     proposals: Proposals,
     no_ops: NoOps,
     membership: MembershipQueue,
-    meets: Meets,
-    join_attempt: JoinAttempt,
-    merge: MergeProgress,
+    joins: Joins,
     adoption: Option<Adoption>,
-    forced_failover: Option<ForcedFailover>,
+    forced_failover: ForcedFailover,
     departure: Departure,
 }
 
@@ -198,7 +193,8 @@ impl Machine {
         let state = State::new(topology);
         let log = RaftNode::initial_log(1, state);
         let raft = RaftNode::new(1, log).expect("the initial log is valid");
-        let mut machine = Machine::from_parts(identity, raft, options.address, ids, 2..2);
+        let local = LocalNode::new(identity, raft);
+        let mut machine = Machine::from_parts(local, options.address, ids, 2..2);
         let local = &mut machine.local;
         let mut writes = ready::base_writes(local.identity(), local.raft().log());
         writes.extend(machine.store.local_state_writes(machine.local_state));
@@ -216,8 +212,8 @@ impl Machine {
         let (mut identity, log, entries) = record::read(records)?;
         identity.incarnation += 1;
         let raft = RaftNode::new(identity.raft_id, log).map_err(Damaged)?;
-        let ids = IdGenerator::new(seed);
-        let mut machine = Machine::from_parts(identity, raft, address, ids, entries.clone());
+        let (local, ids) = (LocalNode::new(identity, raft), IdGenerator::new(seed));
+        let mut machine = Machine::from_parts(local, address, ids, entries.clone());
         machine.local_state = record::read_local_state(records)?;
         machine.store = StoreState::new(entries, machine.local_state);
         machine.store.persist_identity(&mut machine.local);
@@ -226,8 +222,7 @@ impl Machine {
     }
 
     fn from_parts(
-        identity: Identity,
-        raft: RaftNode,
+        local: LocalNode,
         address: Address,
         ids: IdGenerator,
         entries: std::ops::Range<u64>,
@@ -238,14 +233,13 @@ impl Machine {
             retained: None,
         };
         let mut machine = Machine {
-            local: LocalNode::new(identity, raft),
+            local,
             local_state,
             compact_above: COMPACT_ABOVE,
             inbox: Inbox::default(),
             store: StoreState::new(entries, local_state),
             tick_rate: TickRate::default(),
             ids,
-            dropped_frames: 0,
             own_address: OwnAddress::new(address),
             holds_keys: false,
             peers: Peers::default(),
@@ -254,11 +248,9 @@ impl Machine {
             proposals: Proposals::default(),
             no_ops: NoOps::default(),
             membership: MembershipQueue::default(),
-            meets: Meets::default(),
-            join_attempt: JoinAttempt::default(),
-            merge: MergeProgress::default(),
+            joins: Joins::default(),
             adoption: None,
-            forced_failover: None,
+            forced_failover: ForcedFailover::default(),
             departure: Departure::default(),
         };
         machine.departure.record_own_role(&machine.local);
@@ -290,7 +282,7 @@ impl Machine {
 
     /// Returns the number of frames dropped since startup.
     pub fn dropped_frames(&self) -> u64 {
-        self.dropped_frames
+        self.local.dropped_frames()
     }
 
     /// Processes an event and returns the effects to execute.
@@ -301,10 +293,7 @@ impl Machine {
                 self.on_persisted();
             }
             Event::Persisted { .. } => {}
-            event if self.store.is_writing() => {
-                let is_dropped = !self.inbox.defer(event, &mut self.local);
-                self.dropped_frames += u64::from(is_dropped);
-            }
+            event if self.store.is_writing() => self.inbox.defer(event, &mut self.local),
             event => {
                 self.dispatch(event);
                 self.process_ready();
@@ -332,22 +321,20 @@ impl Machine {
                 client,
                 ip,
                 bus_port,
-            } => {
-                if self.meets.add(client, ip, bus_port, &mut self.local) {
-                    self.dial(ip, bus_port);
-                }
-            }
-            Event::Reset { client, is_hard } => self.reset(client, is_hard),
+            } => self.with_joins(|joins, cx| joins.meet(client, ip, bus_port, cx)),
+            Event::Reset { client, is_hard } => self.reset(Reset { client, is_hard }),
             Event::Force {
                 client,
                 is_takeover,
                 is_in_sync,
-            } => self.start_forced_failover(ForceRequest {
+            } => self.force(ForceRequest {
                 client,
                 is_takeover,
                 is_in_sync,
             }),
-            Event::PrimaryDrained(primary) => self.on_primary_drained(primary),
+            Event::PrimaryDrained(primary) => {
+                self.step_forced_failover(|failover, cx| failover.on_primary_drained(primary, cx))
+            }
             Event::Retained(successor, revision) => {
                 self.local_state.retain(successor, revision, &self.local)
             }
@@ -356,16 +343,7 @@ impl Machine {
             Event::KeepLeadership => self.membership.postpone_transfer(),
             Event::TransferLeadership(node) => self.local.transfer_leadership_to(node),
             Event::LinkUp { node, source_ip } => self.on_link_up(node, source_ip),
-            Event::LinkLost { node } => {
-                self.own_address.remove_observed_ip(node);
-                self.peers.remove_version(node);
-                if let Some(member) = self.local.member(node) {
-                    let raft_id = member.raft_id;
-                    self.local.raft_mut().report_unreachable(raft_id);
-                } else {
-                    self.peers.remove_location(node);
-                }
-            }
+            Event::LinkLost { node } => self.on_link_lost(node),
             Event::ProcessExited { node } => {
                 if let Some(member) = self.local.member(node) {
                     let raft_id = member.raft_id;
@@ -378,7 +356,7 @@ impl Machine {
             Event::Version { node, version } => self.peers.set_version(node, version),
             Event::AddressConfirmed => self.own_address.confirm(),
             Event::ReachedSelf { ip, bus_port } => {
-                self.meets.reached_self(ip, bus_port, &mut self.local)
+                self.joins.on_reached_self(ip, bus_port, &mut self.local)
             }
             Event::ClaimAllSlots => self.claim_all_slots(),
             Event::HoldsKeys(holds_keys) => self.holds_keys = holds_keys,
@@ -387,9 +365,46 @@ impl Machine {
                 cluster,
                 address,
                 source_ip,
-            } => self.start_join(meet::sponsor(via, &address, source_ip), cluster),
+            } => {
+                let sponsor = join::sponsor(via, &address, source_ip);
+                self.with_joins(|joins, cx| joins.start(sponsor, cluster, cx));
+            }
             Event::Synced(lineage) => self.local_state.provenance = Provenance::Synced(lineage),
         }
+    }
+
+    /// Sends a newly connected member a `Hello` with its observed source IP.
+    fn on_link_up(&mut self, node: NodeId, source_ip: IpAddr) {
+        if self.local.member(node).is_some() {
+            let hello = self.hello_body(Some(source_ip), false);
+            self.local.send(node, hello);
+        }
+    }
+
+    fn on_link_lost(&mut self, node: NodeId) {
+        self.own_address.remove_observed_ip(node);
+        self.peers.remove_version(node);
+        if let Some(member) = self.local.member(node) {
+            let raft_id = member.raft_id;
+            self.local.raft_mut().report_unreachable(raft_id);
+        } else {
+            self.peers.remove_location(node);
+        }
+    }
+
+    fn with_joins<T>(&mut self, step: impl FnOnce(&mut Joins, &mut join::Context<'_>) -> T) -> T {
+        let mut cx = join::Context {
+            hello: self.hello_with(self.holds_keys),
+            holds_keys: self.holds_keys,
+            is_adopting: self.is_adopting(),
+            is_current: self.is_current(),
+            may_join: self.departure.may_join(),
+            has_pending_changes: self.proposals.is_in_flight() || self.membership.has_admissions(),
+            local: &mut self.local,
+            store: &mut self.store,
+            peers: &self.peers,
+        };
+        step(&mut self.joins, &mut cx)
     }
 
     fn tick(&mut self) {
@@ -409,13 +424,7 @@ impl Machine {
         }
         self.tick_proposals();
         self.no_ops.tick(&mut self.local, &mut self.read_index);
-        let address = self.address();
-        self.join_attempt
-            .tick(&address, &mut self.merge, &mut self.local, &mut self.store);
-        for (ip, bus_port) in self.meets.tick(&self.local) {
-            self.dial(ip, bus_port);
-        }
-        self.meets.expire(&mut self.local);
+        self.with_joins(Joins::tick);
         // Each of these can start replacing the log, after which the rest must not run.
         if !self.store.is_writing()
             && let Some(adoption) = &mut self.adoption
@@ -433,7 +442,8 @@ impl Machine {
             self.leave();
         }
         if !self.store.is_writing() {
-            self.tick_forced_failover();
+            self.contact.tick_leaderless(self.local.raft());
+            self.step_forced_failover(ForcedFailover::tick);
         }
         if !self.store.is_writing() {
             self.overtake_lost_counters();
@@ -441,55 +451,57 @@ impl Machine {
     }
 
     fn receive(&mut self, frame: Frame, source_ip: Option<IpAddr>) {
-        if frame.from == self.local.id() {
-            self.dropped_frames += 1;
-            return;
+        let (from, cluster, generation) = (frame.from, frame.cluster, frame.generation);
+        if from == self.local.id() {
+            return self.local.drop_frame();
         }
-        let is_same_cluster = frame.cluster == self.identity().cluster;
+        let is_same_cluster = cluster == self.identity().cluster;
         if is_same_cluster {
             self.compare_generations(&frame, source_ip);
         }
         let is_same_generation =
-            frame.generation == self.identity().generation || Bug::MixedGenerations.is_planted();
+            generation == self.identity().generation || Bug::MixedGenerations.is_planted();
         let is_ours = is_same_cluster && is_same_generation && !self.local.is_superseded();
         match frame.body {
-            Body::Hello(hello) => self.on_hello(frame.from, frame.cluster, hello, source_ip),
+            Body::Hello(hello) => {
+                self.own_address
+                    .observe(from, hello.receiver_ip, &self.local);
+                self.with_joins(|joins, cx| joins.on_hello(from, cluster, hello, source_ip, cx));
+            }
             Body::Join {
                 applicant,
                 target_generation,
             } => self.on_join(applicant, target_generation, source_ip),
             Body::Accepted { raft_id, join_seq } => {
-                let generation = frame.generation;
-                self.on_accepted(frame.from, frame.cluster, generation, raft_id, join_seq);
+                self.on_accepted(from, cluster, generation, raft_id, join_seq)
             }
             Body::SlotsTaken { join_seq, slots } => self.on_slots_taken(join_seq, slots),
-            Body::SlotsKept(_) => {
-                self.meets
-                    .fail(frame.from, &Refusal::JoinLosesSlots, &mut self.local)
+            Body::SlotsKept(_) => self.joins.on_slots_kept(from, &mut self.local),
+            Body::Merge(message) => {
+                self.with_joins(|joins, cx| joins.on_merge(from, cluster, is_ours, message, cx))
             }
-            Body::Merge(message) => self.receive_merge(frame.from, frame.cluster, is_ours, message),
             Body::JoinWithdrawn { join_seq } if !is_same_cluster => {
-                self.on_join_withdrawn(frame.from, join_seq)
+                self.on_join_withdrawn(from, join_seq)
             }
             Body::Removed { raft_id } if is_ours && raft_id == self.local.raft().id() => {
                 self.leave()
             }
             Body::MembershipQuery { raft_id } if is_ours => {
-                self.local.notify_if_removed(frame.from, raft_id);
+                self.local.notify_if_removed(from, raft_id);
             }
             Body::Propose(request) if is_ours => self.on_proposal(request),
-            Body::Raft(bytes) if is_ours => self.step(frame.from, &bytes),
+            Body::Raft(bytes) if is_ours => self.step(from, &bytes),
             Body::RejoinRejected { join_seq } if is_same_cluster => {
                 // The generation that this node tried to join has removed it.
-                if self.local.is_rejoining(frame.generation, join_seq) {
+                if self.local.is_rejoining(generation, join_seq) {
                     self.leave();
                 }
             }
             Body::Unsupported { seq, node } if is_ours => {
                 self.proposals.on_unsupported(seq, node, &mut self.local)
             }
-            Body::Rejoin => self.on_rejoin(frame.from, frame.cluster),
-            Body::Adoption(config) => self.on_adopted_config(frame.from, *config),
+            Body::Rejoin => self.on_rejoin(from, cluster),
+            Body::Adoption(config) => self.on_adopted_config(from, *config),
             Body::MembershipQuery { .. }
             | Body::Removed { .. }
             | Body::RejoinRejected { .. }
@@ -507,14 +519,13 @@ impl Machine {
             | Body::Location(_)
             | Body::SettingsDigest(_)
             | Body::JoinWithdrawn { .. }
-            | Body::Publish(_) => self.dropped_frames += 1,
+            | Body::Publish(_) => self.local.drop_frame(),
         }
     }
 
     fn step(&mut self, from: NodeId, bytes: &[u8]) {
         let Some(sender) = RaftNode::sender(bytes) else {
-            self.dropped_frames += 1;
-            return;
+            return self.local.drop_frame();
         };
         if self.local.notify_if_removed(from, sender) {
             return;
@@ -524,7 +535,7 @@ impl Machine {
                 self.contact.message_received();
                 self.local.add_route(sender, from);
             }
-            Err(InvalidMessage::Malformed(_)) => self.dropped_frames += 1,
+            Err(InvalidMessage::Malformed(_)) => self.local.drop_frame(),
             Err(InvalidMessage::LostLog) => self.rejoin_with_lost_log(from),
         }
     }

@@ -5,11 +5,9 @@
 //! A log entry also invalidates the node's earlier, abandoned proposals. If there may be any, the change goes through
 //! the log.
 
-use super::proposals::Proposer;
 use super::read_index::ReadIndexState;
-use super::{LocalNode, Machine, REQUEST_TIMEOUT_TICKS};
+use super::{LocalNode, REQUEST_TIMEOUT_TICKS};
 use crate::planted::Bug;
-use crate::raft::state::Proposal;
 use crate::refusal::Refusal;
 use crate::topology::{Applied, Change};
 
@@ -18,9 +16,9 @@ const PENDING_MAX: usize = 256;
 
 /// A client's change that appears to be a no-op and waits for a ReadIndex response.
 #[derive(Debug)]
-struct PendingNoOp {
-    client: u64,
-    change: Change,
+pub(super) struct PendingNoOp {
+    pub(super) client: u64,
+    pub(super) change: Change,
     /// Number of the earliest ReadIndex request that can confirm the change.
     request_number: u64,
     /// The commit index from the response.
@@ -71,8 +69,18 @@ impl NoOps {
         }
     }
 
+    /// Removes the changes whose read index is at most `applied`.
+    pub(super) fn take_applied(&mut self, applied: u64) -> Vec<PendingNoOp> {
+        let is_applied = |it: &mut PendingNoOp| it.read_index.is_some_and(|at| at <= applied);
+        self.pending.extract_if(.., is_applied).collect()
+    }
+
+    pub(super) fn take_all(&mut self) -> Vec<PendingNoOp> {
+        std::mem::take(&mut self.pending)
+    }
+
     pub(super) fn fail_all(&mut self, local: &mut LocalNode) {
-        for PendingNoOp { client, .. } in std::mem::take(&mut self.pending) {
+        for PendingNoOp { client, .. } in self.take_all() {
             local.reply(client, Err(Refusal::Unconfirmed));
         }
     }
@@ -89,28 +97,6 @@ impl NoOps {
         };
         if self.pending.iter().any(is_due) {
             read_index.request(local);
-        }
-    }
-}
-
-impl Machine {
-    /// Replies to clients whose read index has been applied. A change that is no longer a no-op is proposed instead.
-    pub(super) fn check_no_ops(&mut self) {
-        let applied = self.local.raft().log().applied();
-        let is_ready = |no_op: &mut PendingNoOp| no_op.read_index.is_some_and(|at| at <= applied);
-        let ready: Vec<PendingNoOp> = self.no_ops.pending.extract_if(.., is_ready).collect();
-        for PendingNoOp { client, change, .. } in ready {
-            match self.topology().is_no_op(&change) {
-                true => self.local.reply(client, Ok(Applied::Done)),
-                false => self.enqueue_proposal(Proposer::Client(client), Proposal::Change(change)),
-            }
-        }
-    }
-
-    /// Proposes all pending no-ops. Called when the log is replaced, which invalidates their read indexes.
-    pub(super) fn propose_pending_no_ops(&mut self) {
-        for PendingNoOp { client, change, .. } in std::mem::take(&mut self.no_ops.pending) {
-            self.enqueue_proposal(Proposer::Client(client), Proposal::Change(change));
         }
     }
 }

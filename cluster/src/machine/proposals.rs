@@ -6,12 +6,11 @@
 
 use std::collections::VecDeque;
 
-use super::{LocalNode, Machine, REQUEST_TIMEOUT_TICKS, RETRY_TICKS};
-use crate::frame::Body;
+use super::{LocalNode, REQUEST_TIMEOUT_TICKS, RETRY_TICKS};
 use crate::id::NodeId;
 use crate::raft::state::{Proposal, Request, RequestSeq};
 use crate::refusal::Refusal;
-use crate::topology::{Applied, Change};
+use crate::topology::Change;
 
 /// Maximum number of queued proposals.
 const QUEUE_MAX: usize = 1024;
@@ -39,10 +38,26 @@ pub(super) enum Proposer {
 }
 
 #[derive(Debug, Clone)]
-struct PendingProposal {
-    request: Request,
-    proposer: Proposer,
+pub(super) struct PendingProposal {
+    pub(super) request: Request,
+    pub(super) proposer: Proposer,
     age: u32,
+}
+
+impl PendingProposal {
+    /// Returns the error to complete the proposal with, if its result is no longer expected.
+    pub(super) fn failure(&self, local: &LocalNode) -> Option<Refusal> {
+        let Request { origin, seq, .. } = self.request;
+        if local.raft().state().has_processed(origin, seq) {
+            return Some(Refusal::OutcomeUnknown);
+        }
+        let is_client = matches!(self.proposer, Proposer::Client(_));
+        (is_client && self.age > REQUEST_TIMEOUT_TICKS).then_some(Refusal::Uncommitted)
+    }
+
+    pub(super) fn is_retry_due(&self, local: &LocalNode) -> bool {
+        self.age.is_multiple_of(RETRY_TICKS) && !local.is_joining()
+    }
 }
 
 #[derive(Debug)]
@@ -70,8 +85,39 @@ impl Proposals {
         }
     }
 
-    /// Gives a proposal its sequence number, and returns the request to send.
-    fn start(&mut self, queued: QueuedProposal, local: &LocalNode) -> Request {
+    pub(super) fn is_settled(&self) -> bool {
+        self.is_settled
+    }
+
+    /// Returns false if the queue is full.
+    pub(super) fn enqueue(
+        &mut self,
+        proposer: Proposer,
+        proposal: Proposal,
+        local: &mut LocalNode,
+    ) -> bool {
+        if self.queue.len() >= QUEUE_MAX {
+            if let Proposer::Client(client) = proposer {
+                local.reply(client, Err(Refusal::TooManyChanges));
+            }
+            return false;
+        }
+        self.queue.push_back(QueuedProposal {
+            proposal,
+            proposer,
+            age: 0,
+        });
+        true
+    }
+
+    /// Gives the next queued proposal its sequence number, and returns the request to send. A node that is joining
+    /// another cluster proposes nothing, because the change would not carry over.
+    pub(super) fn start_next(&mut self, local: &LocalNode) -> Option<Request> {
+        let has_turn = !self.is_in_flight() || (local.raft().is_leader() && self.may_overlap());
+        if local.is_joining() || !local.has_log() || !has_turn {
+            return None;
+        }
+        let queued = self.queue.pop_front()?;
         self.last_number += 1;
         let request = Request {
             origin: local.id(),
@@ -83,7 +129,32 @@ impl Proposals {
             proposer: queued.proposer,
             age: queued.age,
         });
-        request
+        Some(request)
+    }
+
+    /// Removes a proposal in flight. One that is abandoned may still take effect.
+    pub(super) fn complete(
+        &mut self,
+        seq: RequestSeq,
+        is_abandoned: bool,
+    ) -> Option<PendingProposal> {
+        let pending = self.take(|it| it.request.seq == seq)?;
+        self.is_settled = !is_abandoned;
+        Some(pending)
+    }
+
+    /// Empties the queue, and returns the proposers that waited in it.
+    pub(super) fn take_queue(&mut self) -> Vec<Proposer> {
+        self.queue.drain(..).map(|it| it.proposer).collect()
+    }
+
+    pub(super) fn abandon_in_flight(&mut self, local: &mut LocalNode) {
+        for lost in self.in_flight.drain(..) {
+            self.is_settled = false;
+            if let Proposer::Client(client) = lost.proposer {
+                local.reply(client, Err(Refusal::Uncommitted));
+            }
+        }
     }
 
     fn take(&mut self, is_match: impl Fn(&PendingProposal) -> bool) -> Option<PendingProposal> {
@@ -120,8 +191,8 @@ impl Proposals {
         self.is_settled &= self.take(|it| it.proposer == Proposer::Failover).is_none();
     }
 
-    /// Ages the queue by one tick, and refuses client proposals that have timed out.
-    fn expire(&mut self, local: &mut LocalNode) {
+    /// Refuses the queued proposals of clients that have timed out, and returns the proposals in flight.
+    pub(super) fn tick(&mut self, local: &mut LocalNode) -> Vec<PendingProposal> {
         self.queue.retain_mut(|queued| {
             queued.age += 1;
             match queued.proposer {
@@ -132,170 +203,16 @@ impl Proposals {
                 _ => true,
             }
         });
+        self.in_flight.iter_mut().for_each(|it| it.age += 1);
+        self.in_flight.clone()
     }
 
     /// Fails a proposal that `node` may not support. The next tick sends the next one.
     pub(super) fn on_unsupported(&mut self, seq: RequestSeq, node: NodeId, local: &mut LocalNode) {
-        let Some(pending) = self.take(|it| it.request.seq == seq) else {
-            return;
-        };
-        self.is_settled = false;
-        if let Proposer::Client(client) = pending.proposer {
+        if let Some(pending) = self.complete(seq, true)
+            && let Proposer::Client(client) = pending.proposer
+        {
             local.reply(client, Err(Refusal::NeedsUpgrade(node)));
-        }
-    }
-}
-
-impl Machine {
-    pub(super) fn propose(&mut self, proposer: Proposer, proposal: Proposal) {
-        if let (Proposer::Client(client), Proposal::Change(change)) = (proposer, &proposal)
-            && self.proposals.is_settled
-            && self
-                .no_ops
-                .try_confirm(client, change, &mut self.local, &mut self.read_index)
-        {
-            return;
-        }
-        self.enqueue_proposal(proposer, proposal);
-    }
-
-    pub(super) fn enqueue_proposal(&mut self, proposer: Proposer, proposal: Proposal) {
-        if self.proposals.queue.len() >= QUEUE_MAX {
-            if let Proposer::Client(client) = proposer {
-                self.local.reply(client, Err(Refusal::TooManyChanges));
-            }
-            return;
-        }
-        self.proposals.queue.push_back(QueuedProposal {
-            proposal,
-            proposer,
-            age: 0,
-        });
-        self.propose_next();
-    }
-
-    /// Sends the next queued proposals. A node that is joining another cluster proposes nothing, because the change
-    /// would not carry over.
-    fn propose_next(&mut self) {
-        while !self.local.is_joining()
-            && self.local.has_log()
-            && (!self.proposals.is_in_flight()
-                || (self.is_leader() && self.proposals.may_overlap()))
-            && let Some(queued) = self.proposals.queue.pop_front()
-        {
-            let request = self.proposals.start(queued, &self.local);
-            self.forward_to_leader(request);
-        }
-    }
-
-    pub(super) fn drop_queued_proposals(&mut self) {
-        for queued in std::mem::take(&mut self.proposals.queue) {
-            match queued.proposer {
-                Proposer::Client(client) => self.local.reply(client, Err(Refusal::NotProposed)),
-                Proposer::Failover => self.on_promotion_result(Err(Refusal::NotProposed)),
-                Proposer::Internal => {}
-            }
-        }
-    }
-
-    /// Fails all changes that this node has proposed. Called when it leaves its cluster: it no longer receives their
-    /// results, and must not apply them to the new cluster that it forms alone.
-    pub(super) fn fail_proposals(&mut self) {
-        self.no_ops.fail_all(&mut self.local);
-        self.drop_queued_proposals();
-        for lost in std::mem::take(&mut self.proposals.in_flight) {
-            self.proposals.is_settled = false;
-            if let Proposer::Client(client) = lost.proposer {
-                self.local.reply(client, Err(Refusal::Uncommitted));
-            }
-        }
-        self.finish_forced_failover(Err(Refusal::ForceUncommitted));
-    }
-
-    /// Passes a request to the Raft leader, if one is known.
-    fn forward_to_leader(&mut self, request: Request) {
-        if self.is_leader() {
-            self.on_proposal(request);
-        } else if let Some(leader) = self.leader() {
-            match self.peers.is_older_than(leader, request.proposal.version()) {
-                true => self
-                    .proposals
-                    .on_unsupported(request.seq, leader, &mut self.local),
-                false => self.local.send(leader, Body::Propose(request)),
-            }
-        }
-    }
-
-    /// Handles a proposal on the Raft leader.
-    pub(super) fn on_proposal(&mut self, request: Request) {
-        if !self.is_leader() || !self.check_version(&request) {
-            return;
-        }
-        let to_remove = match request.proposal {
-            // A node cannot forget itself. The request is appended as a normal entry, which every node rejects when
-            // applying it.
-            Proposal::Forget(node) if node == request.origin => None,
-            Proposal::Forget(node) => Some(node),
-            Proposal::Leave => Some(request.origin),
-            Proposal::Change(_) => None,
-        };
-        match to_remove.filter(|&node| self.local.member(node).is_some()) {
-            Some(_) => {
-                if self.membership.request_removal(request) {
-                    self.advance_membership();
-                }
-            }
-            // Every entry goes to every member, so appending retries would slow a busy leader further.
-            None if self.local.raft().has_logged(&request) => {}
-            // If Raft drops the proposal, its sender retries.
-            None => {
-                self.local.raft_mut().propose(&request);
-            }
-        }
-    }
-
-    /// Completes the proposal in flight that has this sequence number.
-    pub(super) fn complete_proposal(&mut self, seq: RequestSeq, outcome: Result<Applied, Refusal>) {
-        let Some(pending) = self.proposals.take(|it| it.request.seq == seq) else {
-            return;
-        };
-        self.proposals.is_settled = true;
-        match pending.proposer {
-            Proposer::Client(client) => self.local.reply(client, outcome),
-            Proposer::Failover => self.on_promotion_result(outcome),
-            Proposer::Internal => {
-                if pending.request.proposal == Proposal::Leave
-                    && let Err(refusal) = outcome
-                    && let Some(client) = self.departure.cancel_reset()
-                {
-                    self.local.reply(client, Err(refusal));
-                }
-            }
-        }
-        self.propose_next();
-    }
-
-    pub(super) fn tick_proposals(&mut self) {
-        self.proposals.expire(&mut self.local);
-        if !self.proposals.is_in_flight() {
-            return self.propose_next();
-        }
-        self.proposals
-            .in_flight
-            .iter_mut()
-            .for_each(|it| it.age += 1);
-        for pending in self.proposals.in_flight.clone() {
-            let Request { origin, seq, .. } = pending.request;
-            if self.local.raft().state().has_processed(origin, seq) {
-                self.complete_proposal(seq, Err(Refusal::OutcomeUnknown));
-            } else if pending.age > REQUEST_TIMEOUT_TICKS
-                && matches!(pending.proposer, Proposer::Client(_))
-            {
-                self.complete_proposal(seq, Err(Refusal::Uncommitted));
-                self.proposals.is_settled = false;
-            } else if pending.age % RETRY_TICKS == 0 && !self.local.is_joining() {
-                self.forward_to_leader(pending.request);
-            }
         }
     }
 }

@@ -2,7 +2,7 @@
 //! have been promoted in the meantime. The node therefore sends a ReadIndex request to the Raft leader and applies the
 //! log up to the returned index. It retries until it succeeds, because requests and responses can be lost.
 
-use super::{LocalNode, Machine};
+use super::LocalNode;
 use crate::encoding::{decode, encode};
 use crate::planted::Bug;
 use crate::topology::RaftId;
@@ -25,6 +25,10 @@ pub(super) struct ReadIndexState {
 }
 
 impl ReadIndexState {
+    pub(super) fn is_current(&self) -> bool {
+        self.is_current
+    }
+
     /// Starts over after the log has been replaced.
     pub(super) fn reset(&mut self) {
         *self = ReadIndexState {
@@ -87,13 +91,5 @@ impl ReadIndexState {
             self.is_current = true;
             local.emit(super::Effect::Changed);
         }
-    }
-}
-
-impl Machine {
-    /// Whether [`Machine::topology`] has caught up with the commit index at least once since startup or the last log
-    /// replacement.
-    pub fn is_current(&self) -> bool {
-        self.read_index.is_current
     }
 }

@@ -78,7 +78,8 @@ impl Machine {
         }
         self.local.report_pending_demotions();
         self.read_index.check(&mut self.local);
-        self.check_forced_failover();
+        self.forced_failover
+            .check(&mut self.proposals, &mut self.local);
     }
 
     pub(super) fn on_persisted(&mut self) {
@@ -128,7 +129,7 @@ impl Machine {
         self.check_no_ops();
         if progress.has_changed {
             self.membership.notify_admitted(&mut self.local);
-            self.meets.check(&mut self.local);
+            self.joins.on_topology_change(&mut self.local);
             if self.departure.must_leave(&self.local) {
                 self.leave();
             }
@@ -182,7 +183,7 @@ impl Machine {
         }
         self.store.reset_entries(self.local.raft().log());
         self.adoption = None;
-        self.merge = super::MergeProgress::default();
+        self.joins.on_log_replaced();
         self.departure.cancel_step_down();
         self.contact.log_replaced();
         self.membership.announce_soon();

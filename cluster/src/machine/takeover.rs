@@ -4,11 +4,8 @@
 //! survives. The winning generation lacks the other takeovers, so each of those nodes proposes its takeover again after
 //! rejoining.
 
-use super::proposals::Proposer;
-use super::{LocalNode, Machine};
-use crate::raft::state::Proposal;
+use super::LocalNode;
 use crate::record::{LocalState, Takeover};
-use crate::topology::Change;
 
 impl LocalState {
     /// Returns the takeover to repeat, if the shard is back under the primary that this node demoted.
@@ -21,18 +18,5 @@ impl LocalState {
         let creator = local.member(local.identity().generation.creator);
         let is_overruled = creator.is_some_and(|creator| creator.shard == now.shard);
         (is_undone && !is_overruled).then_some(now)
-    }
-}
-
-impl Machine {
-    pub(super) fn repeat_takeover(&mut self) {
-        if self.is_current()
-            && self.proposals.is_idle()
-            && let Some(Takeover { shard, epoch, .. }) =
-                self.local_state.undone_takeover(&self.local)
-        {
-            let change = Change::forced(shard, epoch, self.local.id(), true);
-            self.propose(Proposer::Internal, Proposal::Change(change));
-        }
     }
 }

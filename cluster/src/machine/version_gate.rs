@@ -1,39 +1,40 @@
 //! Ensures that every member runs a release that can decode all entries in the Raft log; see [`crate::version`].
 
-use super::Machine;
-use crate::frame::Body;
-use crate::raft::state::Request;
+use super::LocalNode;
+use super::membership::MembershipQueue;
+use super::peers::Peers;
+use crate::id::NodeId;
 use crate::version::ClusterVersion;
 
-impl Machine {
-    /// Whether the Raft leader may append `request`. If a member prevents it, the proposer receives that member's ID.
-    pub(super) fn check_version(&mut self, request: &Request) -> bool {
-        let (required, myself) = (request.proposal.version(), self.local.id());
-        if required <= ClusterVersion::PREVIOUS || required <= self.local.raft().log_version() {
-            return true;
-        }
-        // A member that is down may return with the oldest version that the bus accepts.
-        let members = self.topology().members().keys().copied();
-        let mut doubtful = members
-            .filter(|&node| node != myself && self.peers.version(node) < Some(required))
-            .peekable();
-        if doubtful.peek().is_none() {
-            // An admission that is not applied yet adds a member of unknown version. The proposer retries.
-            return self.local.raft().may_change_members() && !self.membership.has_admissions();
-        }
-        // A new member or leader may not have its links yet. The proposer retries.
-        let Some(node) = doubtful.find(|&node| {
-            self.peers.is_older_than(node, required) || self.peers.silence(node).is_some()
-        }) else {
-            return false;
-        };
-        let seq = request.seq;
-        match request.origin == myself {
-            true => self.proposals.on_unsupported(seq, node, &mut self.local),
-            false => self
-                .local
-                .send(request.origin, Body::Unsupported { seq, node }),
-        }
-        false
+/// Whether the Raft leader may append an entry.
+pub(super) enum Gate {
+    Open,
+    /// The versions of the members are not known yet. The proposer retries.
+    Undecided,
+    /// This member is too old, or is down and may return with the oldest version that the bus accepts.
+    Blocked(NodeId),
+}
+
+pub(super) fn check(
+    required: ClusterVersion,
+    local: &LocalNode,
+    peers: &Peers,
+    membership: &MembershipQueue,
+) -> Gate {
+    if required <= ClusterVersion::PREVIOUS || required <= local.raft().log_version() {
+        return Gate::Open;
     }
+    let mut doubtful = local.other_members();
+    doubtful.retain(|&node| peers.version(node) < Some(required));
+    // An admission that is not applied yet adds a member of unknown version.
+    if doubtful.is_empty() && local.raft().may_change_members() && !membership.has_admissions() {
+        return Gate::Open;
+    }
+    // A new member or leader may not have its links yet.
+    let blocks =
+        |&node: &NodeId| peers.is_older_than(node, required) || peers.silence(node).is_some();
+    doubtful
+        .into_iter()
+        .find(blocks)
+        .map_or(Gate::Undecided, Gate::Blocked)
 }

@@ -70,7 +70,7 @@ impl Log {
         self.last_compacted
     }
 
-    pub(super) fn last(&self) -> u64 {
+    pub(crate) fn last(&self) -> u64 {
         self.last_compacted.0 + self.entries.len() as u64
     }
 

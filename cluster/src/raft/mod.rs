@@ -29,7 +29,7 @@ use raft::eraftpb::{
 };
 use raft::{Config, RawNode, Ready, SnapshotStatus, StateRole};
 
-pub(crate) use self::generation::{LogGap, message_version};
+pub(crate) use self::generation::{LogGap, NewGeneration, message_version};
 pub(crate) use self::log::Log;
 pub(crate) use self::state::RequestResult;
 use self::state::{Membership, Proposal, Request, State};

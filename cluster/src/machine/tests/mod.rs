@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::*;
+use crate::refusal::Refusal;
 use crate::slot::SlotSet;
 use crate::topology::Applied;
 use crate::topology::Change;

@@ -251,3 +251,19 @@ fn promotions_of_several_shards_share_writes() {
     net.assert_converged(1..=12);
     assert!((1..=6).all(|it| owner(&net, leader, port(it)) == node(it + 6)));
 }
+
+#[test]
+fn only_voter_ignores_an_applicant_with_its_node_id() {
+    let mut net = Net::with_nodes(2);
+    let mut applicant = net.machine(1).local.join_request(&Net::address(1));
+    applicant.admission.join_seq += 1;
+    let body = Body::Join {
+        applicant,
+        target_generation: None,
+    };
+    let applied = net.machine(1).applied();
+    net.deliver(node(2), node(1), net.machine(2).frame(body));
+    net.tick(10);
+    assert_eq!(net.machine(1).applied(), applied);
+    assert_eq!(net.meet(2, 1), Ok(Applied::Done));
+}

@@ -9,7 +9,7 @@ use crate::id::{NodeId, ShardId};
 use crate::id_generator::IdGenerator;
 
 /// Derives the shard ID from the group name. It is the same on every node, so an admitted node becomes a replica.
-pub(super) fn shard(group: &str) -> ShardId {
+pub(in crate::machine) fn shard(group: &str) -> ShardId {
     // FNV-1a.
     let seed = group.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)

@@ -5,18 +5,17 @@
 //!   A ◀── Hello ───── B    both compute the same join direction
 //! ```
 //!
-//! A single node joins the other side (`join.rs`); `merge.rs` handles two clusters of several nodes.
+//! A single node joins the other side (`attempt.rs`); `merge.rs` handles two clusters of several nodes.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::{LocalNode, Machine, REQUEST_TIMEOUT_TICKS, RETRY_TICKS, group};
-use crate::frame::{Body, ClusterSummary, Frame, Hello};
-use crate::id::{ClusterId, NodeId};
-use crate::record::Joining;
+use crate::frame::{ClusterSummary, Hello};
+use crate::id::NodeId;
+use crate::machine::{LocalNode, REQUEST_TIMEOUT_TICKS, RETRY_TICKS};
 use crate::refusal::Refusal;
-use crate::topology::{Address, Applied};
+use crate::topology::Applied;
 
 /// Timeout of MEET once the other node has replied (20 s). Admissions are serial, and slow on a busy host.
 const ADMISSION_TIMEOUT_TICKS: u32 = 800;
@@ -72,11 +71,16 @@ impl Meets {
         true
     }
 
-    fn targets(&self, node: NodeId) -> bool {
+    pub(super) fn targets(&self, node: NodeId) -> bool {
         self.pending.iter().any(|meet| meet.node == Some(node))
     }
 
-    fn identify_target(&mut self, from: NodeId, hello: &Hello, source_ip: Option<IpAddr>) {
+    pub(super) fn identify_target(
+        &mut self,
+        from: NodeId,
+        hello: &Hello,
+        source_ip: Option<IpAddr>,
+    ) {
         for meet in &mut self.pending {
             let is_target = meet.bus_port == hello.address.bus_port
                 && [source_ip, hello.address.ip].contains(&Some(meet.ip));
@@ -168,117 +172,10 @@ pub(super) fn join_direction(
     }
 }
 
-impl Machine {
-    /// Returns a `Hello` that makes the node at `ip` join if it is alone. Unlike MEET, it never starts a merge.
-    pub fn invitation(&self, ip: IpAddr) -> Frame {
-        self.frame(self.hello_body(Some(ip), false))
-    }
-
-    pub(super) fn dial(&mut self, ip: IpAddr, bus_port: u16) {
-        let frame = self.invitation(ip);
-        self.local.emit(super::Effect::Dial {
-            ip,
-            bus_port,
-            frame,
-        });
-    }
-
-    pub(super) fn hello_body(&self, receiver_ip: Option<IpAddr>, is_reply: bool) -> Body {
-        Body::Hello(Hello {
-            receiver_ip,
-            is_reply,
-            ..self.hello_with(self.holds_keys)
-        })
-    }
-
-    /// Builds this node's `Hello` reply with the given `holds_keys` flag.
-    pub(crate) fn hello_with(&self, holds_keys: bool) -> Hello {
-        let mut summary = self.local.summary(holds_keys);
-        // A node that starts from a Redis `nodes.conf` counts as a single node, so that it can join the new cluster.
-        if self.is_adopting() {
-            summary.members = 1;
-        }
-        Hello {
-            summary,
-            address: self.address(),
-            receiver_ip: None,
-            is_reply: true,
-            group: self.identity().group.clone(),
-        }
-    }
-
-    /// Sends a newly connected member a `Hello` with its observed source IP.
-    pub(super) fn on_link_up(&mut self, node: NodeId, source_ip: IpAddr) {
-        if self.local.member(node).is_some() {
-            let hello = self.hello_body(Some(source_ip), false);
-            self.local.send(node, hello);
-        }
-    }
-
-    pub(super) fn on_hello(
-        &mut self,
-        from: NodeId,
-        cluster: ClusterId,
-        hello: Hello,
-        source_ip: Option<IpAddr>,
-    ) {
-        self.own_address
-            .observe(from, hello.receiver_ip, &self.local);
-        self.meets.identify_target(from, &hello, source_ip);
-        if self.peers.is_older_than(from, self.topology().version()) {
-            let refusal = Refusal::NeedsUpgrade(from);
-            return self.meets.fail(from, &refusal, &mut self.local);
-        }
-        let sender = sponsor(from, &hello.address, source_ip);
-        self.join_attempt
-            .replace_sponsor(cluster, sender.clone(), &mut self.local);
-        if let Some(obstacle) = self.local.join_obstacle(cluster, &hello, self.holds_keys) {
-            let refusal = Refusal::Incompatible(obstacle);
-            self.meets.fail(from, &refusal, &mut self.local);
-        }
-        let is_same_group = hello.group == self.identity().group;
-        let is_ours = cluster == self.identity().cluster;
-        // Nodes that are still waiting to adopt a Redis cluster's `nodes.conf` files do not admit each other.
-        let awaits_adoption = self.is_adopting() && hello.summary.members <= 1;
-        let us = (self.hello_with(self.holds_keys).summary, self.local.id());
-        let them = (hello.summary, from);
-        let direction = match (&hello.group, is_ours || awaits_adoption || !is_same_group) {
-            (_, true) => None,
-            (None, false) => Some(join_direction(us, them)),
-            (Some(_), false) => Some(group::join_direction(us, them)),
-        };
-        match direction {
-            Some(JoinDirection::WeJoin) if !self.topology().databases().homes().is_empty() => {
-                let refusal = Refusal::MergeLosesDatabase;
-                self.meets.fail(from, &refusal, &mut self.local);
-            }
-            Some(JoinDirection::WeJoin) => self.start_join(sender, cluster),
-            // Only an operator's MEET starts a merge, not a `Hello` from an unrelated cluster whose node has taken over
-            // a member's address.
-            Some(JoinDirection::Neither) if self.meets.targets(from) => {
-                self.offer_merge(from, false)
-            }
-            Some(JoinDirection::TheyJoin | JoinDirection::Neither) | None => {}
-        }
-        if !hello.is_reply {
-            self.local.send(from, self.hello_body(source_ip, true));
-        }
-        self.meets.check(&mut self.local);
-    }
-}
-
 /// Retries slow down to one a second, because many nodes may be waiting for the same few.
 pub(super) fn is_retry_due(age: u32) -> bool {
     let slow = 5 * RETRY_TICKS;
     age.is_multiple_of(if age < slow { RETRY_TICKS } else { slow })
-}
-
-pub(super) fn sponsor(via: NodeId, address: &Address, source_ip: Option<IpAddr>) -> Joining {
-    let address = Address {
-        ip: address.ip.or(source_ip),
-        ..address.clone()
-    };
-    Joining { via, address }
 }
 
 #[cfg(test)]

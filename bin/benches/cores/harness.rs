@@ -185,10 +185,10 @@ impl Harness {
     ) -> Measurement {
         const COUNTERS: [&str; 6] = [
             "total_commands_processed",
-            "shards_parallel_commands",
-            "shards_spread_count",
-            "shards_parallel_usec",
-            "shards_busy_usec",
+            "round_commands",
+            "rounds",
+            "round_usec",
+            "round_busy_usec",
             "evicted_keys",
         ];
         self.shared

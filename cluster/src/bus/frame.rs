@@ -18,7 +18,7 @@ use crate::raft::state::{JoinRequest, Request, RequestSeq};
 use crate::record::{Generation, Joining};
 use crate::slot::SlotSet;
 use crate::topology::{Address, RaftId, SettingsDigest, Topology};
-use crate::version::{ClusterVersion, Feature};
+use crate::version::ClusterVersion;
 
 /// Version of the frame format.
 pub const VERSION: u8 = 1;
@@ -78,14 +78,12 @@ pub enum Body {
     Raft(#[serde(with = "bytes")] Vec<u8>),
     /// Handled by [`crate::failover`].
     Failover(Box<failover::Message>),
-    /// A pub/sub message for the receiver's subscribers.
-    Publish(Publish),
-    /// Bus addresses of connected peers that differ from those in the topology. Earlier releases cannot read this.
+    /// Bus addresses of connected peers that differ from those in the topology.
     Moved(Vec<(NodeId, SocketAddr)>),
     /// The sender's `nodes.conf` from the Redis cluster that is being converted to Almandine.
     #[serde(rename = "Legacy")]
     Adoption(Box<AdoptedConfig>),
-    /// The sender's Sentinel port, sent only if it has one. Earlier releases cannot read this.
+    /// The sender's Sentinel port, sent only if it has one.
     SentinelPort(u16),
     /// SENTINEL FAILOVER, forwarded to the group's primary.
     #[serde(rename = "Switch")]
@@ -104,11 +102,8 @@ pub enum Body {
     },
     /// The primary of a group that has not accepted a write yet asks the receiver to leave, so that all can join another group.
     Disband,
-    /// The sender's `availability-zone`, which may be empty.
-    Zone(String),
     Merge(Merge),
-    /// A digest of the sender's settings, for detecting differences. Sent only to members whose release supports
-    /// [`Feature::Managed`].
+    /// A digest of the sender's settings, for detecting differences.
     SettingsDigest(SettingsDigest),
     /// The Raft leader refuses the proposal `seq`, because `node` may run a release that cannot decode it.
     Unsupported {
@@ -122,7 +117,7 @@ pub enum Body {
     },
     /// The sender does not join through the receiver, because it has keys and would lose these slots.
     SlotsKept(SlotSet),
-    /// The sender's region and zone. Replaces [`Body::Zone`] for a peer that supports [`Feature::Regions`].
+    /// The sender's region and zone.
     Location(#[serde(with = "crate::named_fields")] Location),
 }
 
@@ -163,8 +158,7 @@ pub struct Hello {
     pub receiver_ip: Option<IpAddr>,
     /// Whether this is the reply to a `Hello`.
     pub is_reply: bool,
-    /// The sender's replication group. `None` in cluster mode, and then omitted for compatibility with earlier
-    /// releases.
+    /// The sender's replication group. `None` in cluster mode, and then omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
 }
@@ -176,22 +170,8 @@ pub struct ClusterSummary {
     /// Whether it has slots or keys.
     pub holds_data: bool,
     /// Decides between two single nodes that both hold data: `u64::MAX` for one with both slots and keys, and otherwise
-    /// its epoch. Releases up to 0.4.0 always send the epoch, and compare the values in the same way.
+    /// its epoch.
     pub precedence: u64,
-}
-
-/// A pub/sub message.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Publish {
-    /// Whether the channel is a shard channel.
-    pub is_shard: bool,
-    #[serde(with = "bytes")]
-    pub channel: Vec<u8>,
-    #[serde(with = "bytes")]
-    pub message: Vec<u8>,
-    /// Whether the sender has given it to the subscribers of the endpoint. Only a pub/sub connection carries this.
-    #[serde(skip)]
-    pub is_delivered: bool,
 }
 
 impl Body {
@@ -200,45 +180,8 @@ impl Body {
         match self {
             Body::Propose(request) => request.proposal.version(),
             Body::Raft(message) => crate::raft::message_version(message),
-            Body::Failover(_) => ClusterVersion::BASE,
             Body::Merge(Merge::Offer { topology, .. }) => topology.version(),
-            Body::SettingsDigest(_) | Body::Unsupported { .. } => Feature::Managed.version(),
-            Body::SlotsTaken { .. } | Body::SlotsKept(_) => Feature::SlotClaims.version(),
-            Body::Location(_) => Feature::Regions.version(),
-            Body::Hello(_)
-            | Body::Join { .. }
-            | Body::Accepted { .. }
-            | Body::JoinWithdrawn { .. }
-            | Body::MembershipQuery { .. }
-            | Body::Removed { .. }
-            | Body::Rejoin
-            | Body::RejoinRejected { .. }
-            | Body::Publish(_)
-            | Body::Moved(_)
-            | Body::Adoption(_)
-            | Body::SentinelPort(_)
-            | Body::SentinelFailover
-            | Body::Switchover { .. }
-            | Body::Dataset { .. }
-            | Body::Disband
-            | Body::Zone(_)
-            | Body::Merge(Merge::Start(_) | Merge::Frozen { .. } | Merge::Left(_)) => {
-                ClusterVersion::BASE
-            }
-        }
-    }
-
-    /// Whether this message is too new for peers that were built from Git commit `24e64f3` or earlier.
-    pub fn needs_current_release(&self) -> bool {
-        match self {
-            Body::Failover(message) => matches!(
-                **message,
-                failover::Message::Status(_) | failover::Message::StepDown(_)
-            ),
-            body => matches!(
-                body,
-                Body::Dataset { .. } | Body::Disband | Body::Zone(_) | Body::Merge(_)
-            ),
+            _ => ClusterVersion::PREVIOUS,
         }
     }
 
@@ -248,7 +191,6 @@ impl Body {
             Body::Hello(_)
             | Body::Dataset { .. }
             | Body::Disband
-            | Body::Zone(_)
             | Body::Location(_)
             | Body::SettingsDigest(_)
             | Body::Merge(_) => "meet",
@@ -262,7 +204,6 @@ impl Body {
             Body::RejoinRejected { .. } => "dismissed",
             Body::Rejoin => "call",
             Body::Failover(_) => "ping",
-            Body::Publish(_) => "publish",
             Body::Moved(_) => "moved",
             Body::Adoption(_) => "legacy",
             Body::SentinelPort(_) => "sentinel",

@@ -8,6 +8,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+/// Why a peer below [`ClusterVersion::PREVIOUS`] is refused, and what to do about it.
+pub const UPGRADE_STEP: &str = "it runs a release older than 0.10.0; upgrade every node to 0.10.0 first, \
+    or stop all nodes and start them with this release";
+
 /// A set of [features](Feature). Each version includes the earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ClusterVersion(pub u8);

@@ -47,9 +47,9 @@ impl Selector {
             && self.commands.allows_all()
     }
 
-    /// Returns `selectors` without the rules that name a command that we lack. They have no effect, and a node of an
-    /// earlier release would reject the complete user or role.
-    pub(super) fn portable(selectors: &[Arc<Selector>]) -> Vec<Arc<Selector>> {
+    /// Returns `selectors` without the rules that name a command that we lack. They have no effect, so they must
+    /// not make two definitions differ.
+    pub(super) fn normalised(selectors: &[Arc<Selector>]) -> Vec<Arc<Selector>> {
         let strip = |selector: &Arc<Selector>| {
             let mut selector = Selector::clone(selector);
             selector.commands.drop_absent();

@@ -14,12 +14,12 @@ impl AclSnapshot {
         let line = match key.kind {
             SettingKind::User => {
                 let mut user = User::clone(self.user(&key.name)?);
-                user.selectors = Selector::portable(&user.selectors);
+                user.selectors = Selector::normalised(&user.selectors);
                 user.line(RuleFormat::File)
             }
             SettingKind::Role => {
                 let mut role = Role::clone(self.role(&key.name)?);
-                role.selectors = Selector::portable(&role.selectors);
+                role.selectors = Selector::normalised(&role.selectors);
                 role.line(RuleFormat::File)
             }
             _ => return None,

@@ -69,7 +69,7 @@ fn rules_for_commands_that_we_lack_are_kept_and_change_no_permission() {
     assert_eq!(check(&with, "bob", "MODULE LIST"), "yes");
     assert_ne!(check(&with, "bob", "GET b"), "yes");
 
-    // Peers get what an earlier release can apply.
+    // Rules without an effect are neither shared nor compared.
     let without = acl(&["user bob on nopass ~a +@all (~b)"]);
     let key = almandine_cluster::topology::SettingKind::User.key(b"bob");
     assert_eq!(with.definition(&key), without.definition(&key));

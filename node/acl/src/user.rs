@@ -156,7 +156,7 @@ impl User {
             let user = User {
                 passwords,
                 token_rules,
-                selectors: Selector::portable(&self.effective_selectors),
+                selectors: Selector::normalised(&self.effective_selectors),
                 roles: Vec::new(),
                 skips_sanitizing: false,
                 ..self.clone()

@@ -126,29 +126,25 @@ impl Attachment {
         kind: OwnerKind,
     ) -> Option<Box<Extras>> {
         let (session, work) = (client.session, &flight.work);
-        let mut supplement =
-            (kind != OwnerKind::Older).then(|| self.supplement(work, &client, kind));
+        let mut supplement = self.supplement(work, &client, kind);
         let share = match (is_home, kind) {
             (true, _) => Share::All,
-            (false, OwnerKind::Current) => Share::Local,
-            (false, _) => Share::OnlyLocal,
+            (false, OwnerKind::Almandine) => Share::Local,
+            (false, OwnerKind::Foreign) => Share::OnlyLocal,
         };
         let mut subscriptions = None;
         if (self.revision.feeds, self.is_home) != (session.revision().feeds, is_home) {
             let has_surplus = std::mem::take(&mut self.has_surplus);
             let is_in_step = self.is_confirmed && self.is_home == is_home && !has_surplus;
             let changes = session.changes_since(self.revision.feeds, share);
-            match (
-                &mut supplement,
-                changes.filter(|_| is_in_step && kind == OwnerKind::Current),
-            ) {
-                (Some(supplement), Some(changes)) => supplement.subscriptions = changes,
-                _ => subscriptions = Some(session.subscriptions(share)),
+            match changes.filter(|_| is_in_step && kind == OwnerKind::Almandine) {
+                Some(changes) => supplement.subscriptions = changes,
+                None => subscriptions = Some(session.subscriptions(share)),
             }
         }
         let is_outdated = subscriptions.is_some() || self.revision != session.revision();
         (self.revision, self.is_home) = (session.revision(), is_home);
-        let supplement = supplement.filter(|it| *it != Supplement::default());
+        let supplement = Some(supplement).filter(|it| *it != Supplement::default());
         let is_plain = !(is_outdated || work.is_uncertain || work.is_asking)
             && flight.doubt.is_none()
             && client.resume.is_none()

@@ -77,10 +77,8 @@ pub struct Owner {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OwnerKind {
-    /// It knows revision 2 of the messages.
-    Current,
-    Older,
-    /// The adapter for Redis and Valkey. Of revision 2 it knows only the scripts of a batch.
+    Almandine,
+    /// The adapter for Redis and Valkey. Of the supplement of a batch it knows only the scripts.
     Foreign,
 }
 

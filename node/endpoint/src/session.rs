@@ -42,7 +42,7 @@ pub(crate) enum Share {
     /// The home shard has all.
     All,
     Local,
-    /// An owner before revision 2 would repeat the home shard's messages for a broad pattern.
+    /// Another server would repeat the home shard's messages for a broad pattern.
     OnlyLocal,
 }
 

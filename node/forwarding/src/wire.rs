@@ -1,9 +1,6 @@
 //! The messages on a link from an entry node to an owner, in MessagePack. Frequent variants have short tags.
 //!
 //! An *attachment* is one session's stay on one owner. It has at most one batch in flight, and its events arrive in order.
-//!
-//! A link starts at revision 1. An entry node that knows revision 2 sends [`REVISION_QUERY`], which older owners ignore.
-//! Neither side sends what is marked as revision 2 until the owner has answered it with [`Response::Revision`].
 
 use std::io;
 
@@ -20,9 +17,9 @@ use crate::state::{Changes, Restore, SubscriptionChange};
 /// Chosen by the entry node, and never reused on a link.
 pub type AttachmentId = u64;
 
-/// No attachment has the ID 0.
+/// Requests a [`Response::Revision`]. No attachment has the ID 0.
 pub const REVISION_QUERY: Request = Request::Interrupt(0);
-/// The latest revision of these messages.
+/// The revision of these messages.
 pub const REVISION: u8 = 3;
 
 /// From the entry node.
@@ -47,9 +44,9 @@ pub enum Response {
     Status(Option<Status>),
     #[serde(rename = "E")]
     Event(AttachmentId, Event),
-    /// Revision 2: the owner's latest revision. It precedes the first status.
+    /// The owner's revision. It precedes the first status, and follows all earlier answers.
     Revision(u8),
-    /// Revision 2: the same [`Event::Push`] for several attachments.
+    /// The same [`Event::Push`] for several attachments.
     #[serde(rename = "M")]
     Multicast(
         Vec<AttachmentId>,
@@ -110,7 +107,7 @@ pub struct Attach {
     pub written: Option<Position>,
     /// The session has received this shard's earlier messages.
     pub heard: Option<Position>,
-    /// Revision 3: none of those messages is after this offset, although the stream went on until `heard`.
+    /// None of those messages is after this offset, although the stream went on until `heard`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quiet_from: Option<u64>,
 }
@@ -156,7 +153,7 @@ pub struct Extras {
     pub supplement: Option<Supplement>,
 }
 
-/// The fields of a batch that revision 2 adds.
+/// Further rarely needed fields of a batch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Supplement {
     pub login: Login,
@@ -207,9 +204,9 @@ pub enum Event {
     Dropped,
     /// The client must be disconnected.
     Closed,
-    /// Revision 2: a script of the batch has run for longer than `busy-reply-threshold`.
+    /// A script of the batch has run for longer than `busy-reply-threshold`.
     Busy,
-    /// Revision 2: like `Dropped`, but the owner is still the primary.
+    /// Like `Dropped`, but the owner is still the primary.
     Unconfirmed(Obstacle),
 }
 
@@ -294,7 +291,7 @@ pub enum End {
     Close,
     /// Like `Continue`, but these parts of the outcome have not run either. Only the adapter for Redis and Valkey reports it.
     Skipped(Vec<usize>),
-    /// Revision 2: the owner cannot give the session its state, and the rest has not run. The entry node disconnects the
+    /// The owner cannot give the session its state, and the rest has not run. The entry node disconnects the
     /// client once it has the replies to what has run elsewhere.
     Refused,
 }

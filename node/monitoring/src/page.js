@@ -248,7 +248,7 @@ const COLUMNS = [
     { name: 'Lag', value: (it) => (it.state === 'up' ? it.lag : null), cell: formatBytes },
     { name: 'Uptime', value: (it) => it.summary?.uptime_s, cell: (s) => (s < 120 ? `${s} s` : formatDuration(s * 1000)) },
   ].map((column) => ({ ...column, className: 'number' })),
-  { name: 'Version', value: (it) => it.summary?.version ?? (it.is_older_release ? 'older release' : null) },
+  { name: 'Version', value: (it) => it.summary?.version ?? null },
 ];
 const collator = new Intl.Collator('en', { numeric: true });
 /** The selected column and its direction, or null for the order of the shards. */
@@ -301,7 +301,6 @@ const renderEvents = ({ deployment: { events } }) => {
 const GAPS = [
   [(it) => it.outcome === 'denied', 'The node does not accept this user. It needs the same password there, and permission for INFO.'],
   [(it) => it.outcome === 'no_reply', 'The node has not replied yet.'],
-  [(it) => it.outcome === 'older_release', 'The node runs an older release.'],
   [(it) => it.age_ms > BUSY_MS, 'The node is busy, so its findings are out of date.'],
   [(it) => it.hides_keys, 'Keys that this user may not read are left out.'],
   [(it) => it.hides_commands, 'Slow commands need permission for SLOWLOG GET.'],

@@ -37,7 +37,7 @@ pub use self::graph_file::{GraphError, GraphFile, GraphId, Restored};
 pub use self::index::{
     Graph, GraphExport, GraphImport, Lag, MemoryUse, Prefixes, QueuedBytes, Scope,
 };
-pub use self::schema::{Catalog, Definition, Entry, RequiredFeatures, Source};
+pub use self::schema::{Catalog, Definition, Entry, Source};
 pub use self::service::{
     Builds, Chunks, Indexes, Operation, Pending, Request, Shards, Summary, Task, Turn,
 };

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use almandine_acl::AclSnapshot;
 use almandine_admin::{RecordedCommand, Task};
 use almandine_catalog::params::layers::Layers;
-use almandine_cluster::version::{ClusterVersion, Feature};
+use almandine_cluster::version::ClusterVersion;
 use almandine_engine::commands::table;
 use almandine_node::actors::config::membership::Membership;
 use almandine_node::actors::config::removed_file::OnRemovedFile;
@@ -56,12 +56,6 @@ fn run_node(args: &[String], release: ClusterVersion) -> Result<ExitCode, String
         layers.flag(&flag[0][2..], &[flag[1].as_bytes()])?;
     }
     let (params, _) = layers.finish().map_err(|error| error.to_string())?;
-    // An earlier release does not read this record. With it, the node would report complete data without the standing that
-    // tells its peers why, which no release does.
-    let clean_stop = Path::new(&params.dir).join(format!("{}.stopped", params.cluster_config_file));
-    if !release.supports(Feature::Standing) && clean_stop.exists() {
-        std::fs::remove_file(clean_stop).map_err(|error| error.to_string())?;
-    }
     let seed = RandomState::new().hash_one(0);
     let membership = Membership::open(&params, seed, OnRemovedFile::KeepIdentity)?;
     let membership = membership.map(|it| it.limited_to(release)).transpose()?;

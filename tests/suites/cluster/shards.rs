@@ -37,10 +37,10 @@ pub(crate) fn info_number(cluster: &Cluster, node: usize, name: &str) -> u64 {
 pub(crate) fn wait_for_rounds(cluster: &Cluster, node: usize) {
     let mut client = cluster.client(node);
     let reads: Vec<String> = (0..20).map(|n| format!("GET key:{n}")).collect();
-    let before = info_number(cluster, node, "shards_parallel_commands");
+    let before = info_number(cluster, node, "round_commands");
     cluster.wait("a round", |_| {
         reads.iter().for_each(|read| drop(call(&mut client, read)));
-        info_number(cluster, node, "shards_parallel_commands") > before
+        info_number(cluster, node, "round_commands") > before
     });
 }
 
@@ -179,7 +179,7 @@ fn replies_stay_ordered_across_threads() {
             scope.spawn(move || count_in_pipelines(client, number));
         }
     });
-    assert!(info_number(&cluster, 0, "shards_batches_of_others") > 100);
+    assert!(info_number(&cluster, 0, "round_batches") > 100);
 }
 
 fn count_in_pipelines(mut client: Client, number: usize) {
@@ -365,7 +365,7 @@ fn rounds_evict_and_the_aof_records_it() {
     cluster.call_ok(0, "CONFIG RESETSTAT");
     write(1200..1700);
     assert!(info_number(&cluster, 0, "evicted_keys") > 2000);
-    assert!(info_number(&cluster, 0, "shards_parallel_commands") > 2000);
+    assert!(info_number(&cluster, 0, "round_commands") > 2000);
     cluster.call_ok(0, "CONFIG SET maxmemory 0");
     let digest = cluster.call_ok(0, "DEBUG DIGEST");
     cluster.restart(0).expect("the server starts");

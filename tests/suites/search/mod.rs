@@ -120,13 +120,13 @@ fn queries_match_a_scan_after_restarts_in_rounds_and_with_cold_values() {
                 );
             }
             // Short pipelines, because a round takes each only up to its first command with several keys.
-            let (mut client, before) = (node.client(), figure(&node, "shards_parallel_commands"));
+            let (mut client, before) = (node.client(), figure(&node, "round_commands"));
             model.write(&mut |all| {
                 all.chunks(5)
                     .flat_map(|it| client.pipeline(it).expect("replies"))
                     .collect()
             });
-            in_rounds += figure(&node, "shards_parallel_commands") - before;
+            in_rounds += figure(&node, "round_commands") - before;
             model.scan(&mut to(&node));
             model.check(&mut node.client());
         }

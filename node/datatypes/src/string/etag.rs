@@ -209,7 +209,7 @@ fn store(call: &mut Call<'_>, etag: i64, ttl: Ttl) {
     call.changes
         .before_overwrite(call.keys, call.db, key, Kind::String);
     if has_other_type {
-        // Replicas before 0.8.0 would reject the write. The key goes here too, so that all copies lose its BLESS mark.
+        // The key is removed here and in the journal, so that all copies lose its BLESS mark.
         call.keys.delete(key);
         call.changes.journal(&[b"UNLINK", key]);
     }

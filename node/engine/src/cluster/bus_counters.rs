@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use almandine_cluster::version::UPGRADE_STEP;
 use almandine_cluster::view::{Direction, Traffic};
 
 /// The reason that a frame or connection was dropped.
@@ -43,11 +44,13 @@ pub enum DropReason {
     Plaintext,
     /// Another running process has the same node ID.
     Duplicate,
+    /// The cluster version of the peer is too low.
+    Outdated,
 }
 
 impl DropReason {
     /// Every reason with its human-readable description.
-    pub const ALL: [(DropReason, &'static str); 17] = [
+    pub const ALL: [(DropReason, &'static str); 18] = [
         (DropReason::Greeting, "invalid cluster bus handshake"),
         (DropReason::Version, "unsupported protocol version"),
         (DropReason::Length, "invalid frame length"),
@@ -80,6 +83,7 @@ impl DropReason {
             DropReason::Duplicate,
             "another process has the same node ID",
         ),
+        (DropReason::Outdated, UPGRADE_STEP),
     ];
 }
 

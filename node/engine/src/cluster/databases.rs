@@ -30,7 +30,7 @@ pub(crate) fn require_recorded(view: &ClusterView, db: usize) -> Result<(), Comm
     match db < view.topology.databases().count() {
         true => Ok(()),
         false => Err(Cause::TryAgain.error(format!(
-            "Database {db} can be used once the cluster has slots, and all its members are up and run release 0.8.9 or later"
+            "Database {db} can be used once the cluster has slots and a quorum"
         ))),
     }
 }

@@ -21,7 +21,6 @@ pub mod search;
 pub mod settings;
 mod state;
 pub mod testing;
-pub mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -37,7 +36,6 @@ use almandine_cluster::site::SiteStatus;
 use almandine_cluster::topology::{
     MirrorState, Pair, Role, SettingsDigest, Shard, SwitchStage, Topology,
 };
-use almandine_cluster::version::{ClusterVersion, Feature};
 use almandine_cluster::view::{EndpointType, Link, Peer, Routing, Verdict, View};
 use almandine_journal::replication::Replication;
 use almandine_resources::published::Published;
@@ -154,8 +152,6 @@ pub struct ConfigStatus {
     pub process: Option<ProcessId>,
     /// The process that the bus last admitted as each peer. It is remembered after the link has closed.
     pub peer_processes: BTreeMap<NodeId, ProcessId>,
-    /// The cluster version that each of those processes supports.
-    pub peer_versions: BTreeMap<NodeId, ClusterVersion>,
     /// The availability zones that nodes have announced, directly or through a voter.
     pub zones: BTreeMap<NodeId, String>,
     /// The regions that nodes have announced directly.
@@ -453,13 +449,8 @@ impl Cluster {
     /// Whether this node is a replica that its primary has yet to find recent enough for an automatic promotion.
     pub(crate) fn is_stale_replica(&self) -> bool {
         let view = self.cluster_view();
-        // A primary of an earlier release never removes the mark.
-        let keeps_records = |primary| {
-            let version = self.config.get().peer_versions.get(&primary).copied();
-            version.is_some_and(|it| it.supports(Feature::Standing))
-        };
         view.own_shard()
-            .is_some_and(|shard| shard.is_stale(view.myself) && keeps_records(shard.primary))
+            .is_some_and(|shard| shard.is_stale(view.myself))
     }
 
     /// Returns whether the node has any keys, as last reported by the command thread.

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-use almandine_cluster::frame::Publish;
 use almandine_resources::buffers::{Account, MemoryCharge};
 
 /// Publishers wait while more bytes than this are queued.
@@ -14,7 +13,18 @@ const OVERHEAD: usize = 256;
 
 const GAP_CHANNEL: &[u8] = b"__almandine__:gap";
 
-/// Tells a node that it may lack earlier messages of the sender. To an older release it is a message without subscribers.
+/// A pub/sub message.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Publish {
+    /// Whether the channel is a shard channel.
+    pub is_shard: bool,
+    pub channel: Vec<u8>,
+    pub message: Vec<u8>,
+    /// Whether the sender has given it to the subscribers of the endpoint.
+    pub is_delivered: bool,
+}
+
+/// Tells a node that it may lack earlier messages of the sender.
 pub fn gap_notice() -> Publish {
     Publish {
         is_shard: true,

@@ -144,16 +144,8 @@ pub(crate) fn update_for(catalog: &Catalog, known: &Catalog, stored: &Settings) 
         .map(|key| (key.clone(), stored.get(key).cloned()))
         .collect();
     let mut update = SettingsUpdate { expected, entries };
-    let required = Vec::from_iter(
-        changed
-            .iter()
-            .map(|entry| catalog.required_features(*entry)),
-    );
-    if required.iter().any(|it| it.search_options) || stored.check_size(&update).is_err() {
+    if stored.check_size(&update).is_err() {
         update.extend_settings();
-    }
-    if required.iter().any(|it| it.search_languages) {
-        update.require_search_languages();
     }
     update
 }
@@ -166,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn newer_features_need_the_stable_log_entry_of_cluster_version_9() {
+    fn the_log_entries_of_shapes_synonyms_and_dictionaries_are_stable() {
         let mut catalog = Catalog::default();
         let mut encoded = String::new();
         for line in [
@@ -181,37 +173,14 @@ mod tests {
                     Source::Client,
                 )
                 .unwrap();
-            let change = Change::Settings(update_for(&catalog, &known, &Settings::default()));
-            assert_eq!(change.version().0, 9);
+            let mut update = update_for(&catalog, &known, &Settings::default());
+            update.extend_settings();
+            let change = Change::Settings(update);
             encoded += &format!("{}\n", rmp_serde::to_vec(&change).unwrap().escape_ascii());
         }
         assert_eq!(
             encoded,
             include_str!("../../../../tests/data/golden/search-9/entry.txt")
-        );
-    }
-
-    #[test]
-    fn recent_languages_and_vamana_need_the_stable_log_entry_of_cluster_version_16() {
-        let mut encoded = String::new();
-        for (line, version) in [
-            ("FT.CREATE i LANGUAGE russian SCHEMA t TEXT", 7),
-            ("FT.CREATE i LANGUAGE hindi SCHEMA t TEXT", 16),
-            (
-                "FT.CREATE i SCHEMA v VECTOR SVS-VAMANA 6 TYPE INT8 DIM 1 DISTANCE_METRIC L2",
-                16,
-            ),
-        ] {
-            let (mut catalog, known) = (Catalog::default(), Catalog::default());
-            let command = Vec::from_iter(line.split(' ').map(Vec::from));
-            catalog.apply(&command, Source::Client).unwrap();
-            let change = Change::Settings(update_for(&catalog, &known, &Settings::default()));
-            assert_eq!(change.version().0, version);
-            encoded += &format!("{}\n", rmp_serde::to_vec(&change).unwrap().escape_ascii());
-        }
-        assert_eq!(
-            encoded,
-            include_str!("../../../../tests/data/golden/search-16/entry.txt")
         );
     }
 

@@ -34,7 +34,6 @@ mod tests;
 mod blocking;
 mod collect;
 pub mod connection;
-mod features;
 pub mod generic;
 mod hash_import;
 pub mod pubsub;

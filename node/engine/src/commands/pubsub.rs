@@ -1,9 +1,9 @@
 //! Publish and subscribe: channels, patterns, shard channels.
 
+use crate::cluster::publish_queue::Publish;
 use almandine_catalog::channels::Kind;
 use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Cause, Channels, CommandError, Flags, Group, KeyFlags, KeySpec, Traits};
-use almandine_cluster::frame::Publish;
 use almandine_forwarding::state::{Subscription, SubscriptionChange};
 use almandine_protocol::Reply;
 use almandine_resources::moment::steady_ms;

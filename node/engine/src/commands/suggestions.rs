@@ -1,13 +1,11 @@
 //! Commands for suggestion dictionaries. As in Redis, they raise no keyspace events, and most errors lack the ERR prefix.
 
 use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
-use almandine_cluster::version::Feature;
 use almandine_datatypes::work;
 use almandine_protocol::number;
 use almandine_storage::Suggestions;
 use almandine_storage::types::suggestions::{Completion, Matching, Suggestion, Update};
 
-use super::features::require_feature;
 use super::{Call, Command, CommandResult, Run};
 
 const ADD_ARGS_MAX: usize = 7;
@@ -198,10 +196,7 @@ pub static COMMANDS: &[Command] = &[
         flags: WRITE.flags.union(Flags::DENYOOM),
         summary: "Adds a string to a suggestion dictionary, or changes its score.",
         args: "key:key string score:double [INCR] [PAYLOAD payload]",
-        run: Run::Node(|call| {
-            require_feature(call, Feature::SearchOptions)?;
-            add(&mut call.keys())
-        }),
+        run: Run::Node(|call| add(&mut call.keys())),
         ..WRITE
     },
     Command {

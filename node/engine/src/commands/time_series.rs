@@ -1,24 +1,17 @@
 //! The time series commands that need the node: those that can create a key, and TS.READ, which can block.
 
 use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec, Traits};
-use almandine_cluster::version::Feature;
 use almandine_datatypes::Origin;
 use almandine_datatypes::time_series::{self, ReadOptions};
 use almandine_resources::moment::now_ms;
 use almandine_storage::TimeSeries;
 
 use super::blocking::deadline_after;
-use super::features::require_feature;
 use super::{Command, CommandResult, KeyHandler, NodeCall, Run};
 use crate::registries::wait::Wait;
 
-fn run_creating(call: &mut NodeCall<'_>, handler: KeyHandler) -> CommandResult {
-    run_at(call, handler, None)
-}
-
 /// `time` is what a replayed request gets if it states none. Our journal states every time, but Redis's stream does not.
 fn run_at(call: &mut NodeCall<'_>, handler: KeyHandler, time: Option<i64>) -> CommandResult {
-    require_feature(call, Feature::TimeSeries)?;
     let mut call = call.keys();
     if call.origin.is_replay() {
         call.now_ms = time.unwrap_or_else(now_ms);
@@ -39,7 +32,7 @@ fn note_automatic_rules(call: &mut NodeCall<'_>) {
 
 fn add(call: &mut NodeCall<'_>) -> CommandResult {
     note_automatic_rules(call);
-    run_creating(call, time_series::add)
+    run_at(call, time_series::add, None)
 }
 
 fn run_incrementing(call: &mut NodeCall<'_>, handler: KeyHandler) -> CommandResult {
@@ -141,7 +134,7 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Creates an empty time series.",
         args: "key:key [RETENTION retention:integer] [ENCODING encoding] [CHUNK_SIZE size:integer] [DUPLICATE_POLICY policy] \
                [IGNORE ignore=(time:integer difference:double)] [LABELS labels=(label value)...]",
-        run: Run::Node(|call| run_creating(call, time_series::create)),
+        run: Run::Node(|call| run_at(call, time_series::create, None)),
         ..WRITER
     },
     Command {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::cluster::publish_queue::Publish;
 use almandine_catalog::CommandError;
 use almandine_catalog::channels;
 use almandine_catalog::events::Class;
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, Flags, OwnedRequest};
-use almandine_cluster::frame::Publish;
 use almandine_datatypes::Origin;
 use almandine_protocol::Reply;
 use almandine_resources::moment::{now_ms, steady_ms};

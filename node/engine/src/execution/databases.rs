@@ -1,7 +1,6 @@
 //! A node's part in changing the number and the kinds of a cluster's databases.
 
 use almandine_cluster::topology::{Change, DatabaseChange};
-use almandine_cluster::version::Feature;
 
 use super::Core;
 use crate::cluster::{ClusterView, databases};
@@ -50,10 +49,7 @@ fn extension(core: &Core, view: &ClusterView) -> Option<DatabaseChange> {
     let (topology, wanted) = (&view.topology, core.params.cluster_databases);
     let is_due = wanted > topology.databases().count()
         && topology.is_primary(view.myself)
-        && topology.holds_data(view.shard_id()?)
-        && (core.node.cluster.as_ref()?)
-            .upgrade_obstacle(topology, Feature::Databases)
-            .is_none();
+        && topology.holds_data(view.shard_id()?);
     is_due.then_some(DatabaseChange::Extend(wanted - 1))
 }
 

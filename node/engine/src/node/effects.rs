@@ -11,8 +11,8 @@ use std::any::Any;
 use std::fmt;
 use std::sync::{Arc, OnceLock, Weak, mpsc};
 
+use crate::cluster::publish_queue::Publish;
 use almandine_catalog::params::{Params, ShutdownOptions};
-use almandine_cluster::frame::Publish;
 pub use almandine_cluster::switchover_offer::SwitchoverRequest;
 use almandine_resources::buffers::{Account, MemoryCharge};
 use almandine_storage::keyspace::compression::{Trained, Training};

@@ -27,10 +27,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::cluster::publish_queue::Publish;
 use almandine_acl::{Accounts, AclSnapshot};
 use almandine_catalog::CommandIndex;
 use almandine_catalog::params::{LogLevel, Params};
-use almandine_cluster::frame::Publish;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::slot::Slot;
 use almandine_cluster::topology::NodeLabel;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use almandine_cluster::frame::Publish;
+use crate::cluster::publish_queue::Publish;
 use foldhash::HashMap;
 
 use super::Monitors;

@@ -142,29 +142,15 @@ impl Counters {
             ),
         ]);
         let rounds = self.rounds;
-        // Each has a second name from earlier releases.
-        for (name, alias, value) in [
-            ("command_threads", "shards", self.thread_limit),
-            ("rounds", "shards_spread_count", rounds.count),
-            ("round_batches", "shards_batches_of_others", rounds.batches),
-            (
-                "round_commands",
-                "shards_parallel_commands",
-                rounds.commands,
-            ),
-            (
-                "round_usec",
-                "shards_parallel_usec",
-                rounds.elapsed.as_micros() as u64,
-            ),
-            (
-                "round_busy_usec",
-                "shards_busy_usec",
-                rounds.busy.as_micros() as u64,
-            ),
-        ] {
-            out.numbers(&[(name, value), (alias, value)]);
-        }
+        out.numbers(&[
+            ("command_threads", self.thread_limit),
+            ("shards", self.thread_limit),
+            ("rounds", rounds.count),
+            ("round_batches", rounds.batches),
+            ("round_commands", rounds.commands),
+            ("round_usec", rounds.elapsed.as_micros() as u64),
+            ("round_busy_usec", rounds.busy.as_micros() as u64),
+        ]);
     }
 
     fn rates(&self, out: &mut dyn Fields) {

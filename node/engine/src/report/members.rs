@@ -271,6 +271,7 @@ pub fn drop_reason_name(reason: DropReason) -> &'static str {
     match reason {
         DropReason::Greeting => "greeting",
         DropReason::Version => "version",
+        DropReason::Outdated => "outdated",
         DropReason::Length => "length",
         DropReason::Kind => "kind",
         DropReason::Tag => "tag",

@@ -1,13 +1,9 @@
-//! What a successor must match, as far as the parameters say, and the reply in which releases up to 0.8.4 exchange it.
+//! What a successor must match, as far as the parameters say.
 
-use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use almandine_catalog::params::{Params, Policy, Successor, TABLE};
-use almandine_health::{Capabilities, Parameter, UserLogins};
-
-/// More users that an earlier release has counted are reported as this many.
-const COUNTED_USERS_MAX: usize = 10_000;
+use almandine_catalog::params::{Params, Successor, TABLE};
+use almandine_health::{Capabilities, Parameter};
 
 /// The state of the search indexes, as far as it decides whether a node is fit for promotion.
 #[derive(Debug, Default)]
@@ -55,125 +51,24 @@ pub fn required_replicas(params: &Params, is_durable: bool) -> u32 {
     }
 }
 
-/// The reply to `REPLCONF rehearse` if either node runs a release without [`Capabilities`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ReplicaRequirements {
-    maxmemory: u64,
-    /// How many replicas the node needs to accept writes.
-    replicas: u32,
-    /// How many of its users the asking node would refuse or restrict differently.
-    lacking_users: usize,
-    /// Whether it evicts keys at `maxmemory`.
-    evicts: bool,
-    databases: usize,
-    maxclients: u64,
-    clients: u64,
-    builds_indexes: bool,
-}
-
-impl ReplicaRequirements {
-    /// `own` has only the users that the asking node lacks.
-    pub fn new(params: &Params, own: &Capabilities) -> ReplicaRequirements {
-        ReplicaRequirements {
-            maxmemory: params.maxmemory,
-            replicas: own.required_replicas,
-            lacking_users: own.users.len(),
-            evicts: params.maxmemory_policy != Policy::NoEviction,
-            databases: if params.cluster_enabled {
-                1
-            } else {
-                params.databases
-            },
-            maxclients: own.clients.1,
-            clients: own.clients.0,
-            builds_indexes: own.builds_indexes,
-        }
-    }
-
-    pub fn parse(text: &str) -> Option<ReplicaRequirements> {
-        let mut words = text.split(' ');
-        Some(ReplicaRequirements {
-            maxmemory: words.next()?.parse().ok()?,
-            replicas: words.next()?.parse().ok()?,
-            lacking_users: words.next()?.parse().ok()?,
-            evicts: words.next()?.parse().ok()?,
-            databases: words.next()?.parse().ok()?,
-            maxclients: words.next()?.parse().ok()?,
-            clients: words.next()?.parse().ok()?,
-            builds_indexes: words.next()?.parse().ok()?,
-        })
-    }
-
-    /// Returns the capabilities of the primary that has sent these requirements. What it does not report is taken to be as
-    /// on this replica, which has `params` and the capabilities `own`.
-    pub fn complete(self, params: &Params, own: &Capabilities) -> Capabilities {
-        let assumed = Params {
-            databases: self.databases,
-            maxmemory: self.maxmemory,
-            maxmemory_policy: match (self.evicts, params.maxmemory_policy) {
-                (false, _) => Policy::NoEviction,
-                (true, Policy::NoEviction) => Policy::AllkeysLru,
-                (true, policy) => policy,
-            },
-            ..params.clone()
-        };
-        Capabilities {
-            parameters: configured(&assumed).parameters,
-            memory: (own.memory.0.min(self.maxmemory), self.maxmemory),
-            clients: (self.clients, self.maxclients),
-            required_replicas: self.replicas,
-            users: vec![UserLogins::default(); self.lacking_users.min(COUNTED_USERS_MAX)],
-            builds_indexes: self.builds_indexes,
-            ..own.clone()
-        }
-    }
-}
-
-impl fmt::Display for ReplicaRequirements {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ReplicaRequirements {
-            maxmemory,
-            replicas,
-            lacking_users,
-            evicts,
-            databases,
-            maxclients,
-            clients,
-            builds_indexes,
-        } = self;
-        write!(
-            f,
-            "{maxmemory} {replicas} {lacking_users} {evicts} {databases} {maxclients} {clients} {builds_indexes}"
-        )
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use almandine_health::{Relation, shortfalls};
 
     use super::*;
 
-    /// Returns the shortfalls of a replica with 100 MiB of data and one sibling, whose primary has 100 clients. They
-    /// must be as many if the primary runs an earlier release.
+    /// Returns the shortfalls of a replica with 100 MiB of data and one sibling, whose primary has 100 clients.
     fn unmet(primary: &str, replica: &str) -> Vec<String> {
-        let [(params, primary), (own_params, own)] = [primary, replica].map(|line| {
+        let [primary, own] = [primary, replica].map(|line| {
             let mut params = Params::default();
             for pair in Vec::from_iter(line.split_whitespace()).chunks(2) {
                 params.set(pair[0], &[pair[1].as_bytes()]).unwrap();
             }
             let mut it = configured(&params);
             (it.memory.0, it.clients.0, it.replicas.0) = (100 << 20, 100, 1);
-            (params, it)
+            it
         });
-        let requirements = ReplicaRequirements::new(&params, &primary);
-        assert_eq!(
-            ReplicaRequirements::parse(&format!("{requirements} later")),
-            Some(requirements)
-        );
-        let [found, by_requirements] = [primary, requirements.complete(&own_params, &own)]
-            .map(|primary| shortfalls(&primary, &own, Relation::Replica));
-        assert_eq!(found, by_requirements);
+        let found = shortfalls(&primary, &own, Relation::Replica);
         Vec::from_iter(found.into_iter().map(|it| it.text))
     }
 
@@ -195,12 +90,5 @@ mod tests {
         }
         let roomy = "maxmemory 1gb maxclients 500 databases 32 min-replicas-to-write 1";
         assert!(unmet("", roomy).is_empty() && unmet(cache, cache).is_empty());
-    }
-
-    #[test]
-    fn the_reply_for_earlier_releases_keeps_its_words() {
-        let params = Params::default();
-        let requirements = ReplicaRequirements::new(&params, &configured(&params));
-        assert_eq!(requirements.to_string(), "0 0 0 false 16 10000 0 false");
     }
 }

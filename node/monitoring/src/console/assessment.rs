@@ -82,9 +82,7 @@ fn is_of_other_epoch(report: &NodeReport, node: &NodeStatus, health: &NodeHealth
         let shard = topology.role(node.member.id?)?.shard()?;
         Some(topology.shards().get(&shard)?.epoch)
     };
-    health.state == health::State::Up
-        && !health.is_partial
-        && epoch().is_some_and(|it| it != health.epoch)
+    health.state == health::State::Up && epoch().is_some_and(|it| it != health.epoch)
 }
 
 fn node_facts(report: &NodeReport, node: &NodeStatus, nodes: &[NodeStatus]) -> NodeFacts {
@@ -116,10 +114,10 @@ fn node_facts(report: &NodeReport, node: &NodeStatus, nodes: &[NodeStatus]) -> N
         is_suspected,
         error: is_suspected.then(String::new),
         report: match &node.summary {
-            Some(summary) => match summary.health(role == Role::Replica) {
-                health if is_of_other_epoch(report, node, &health) => NodeHealth::default(),
-                health => health,
-            },
+            Some(summary) if is_of_other_epoch(report, node, &summary.health) => {
+                NodeHealth::default()
+            }
+            Some(summary) => summary.health.clone(),
             None if member.state == MemberState::Syncing => NodeHealth {
                 state: health::State::Syncing,
                 ..NodeHealth::default()

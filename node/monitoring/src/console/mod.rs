@@ -55,7 +55,6 @@ struct Peer {
     summary: Option<(Instant, Summary)>,
     history: ChartSamples,
     latency: Window,
-    is_older_release: bool,
 }
 
 /// The `deployment` object of `/status.json`.
@@ -95,7 +94,6 @@ struct NodeStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     region: Option<String>,
     zone: Option<String>,
-    is_older_release: bool,
     /// `None` unless the node has reported recently.
     summary: Option<Summary>,
     /// Commands per second.
@@ -151,18 +149,12 @@ impl Console {
         }
         let peer = self.peers.entry(peer).or_default();
         peer.summary = Some((now, reply.summary));
-        peer.is_older_release = false;
         if let Some(reading) = reply.latency {
             peer.latency.record(now, reading);
         }
         let ChartSamples { recent, day } = &mut peer.history;
         recent.import(now, reply.samples, ChartSamples::INTERVAL);
         day.import(now, reply.day, ChartSamples::DAY_INTERVAL);
-    }
-
-    /// Records that the release of `peer` cannot report metrics.
-    pub fn record_older_release(&mut self, peer: NodeId) {
-        self.peers.entry(peer).or_default().is_older_release = true;
     }
 
     /// Records this node's latencies, and samples those of the deployment.
@@ -283,7 +275,17 @@ impl Console {
             .or_else(announced)
             .or(reported);
         let announced = || report.members.as_ref()?.regions.get(&member.id?).cloned();
-        let reported = || peer?.summary.as_ref()?.1.health(false).region?.name;
+        let reported = || {
+            peer?
+                .summary
+                .as_ref()?
+                .1
+                .health
+                .region
+                .as_ref()?
+                .name
+                .clone()
+        };
         NodeStatus {
             region: announced().or_else(reported),
             zone: zone.filter(|zone| !zone.is_empty()).cloned(),
@@ -294,7 +296,6 @@ impl Console {
                 .as_ref()
                 .zip(member.id)
                 .map(|(members, id)| vote(members, id)),
-            is_older_release: peer.is_some_and(|peer| peer.is_older_release),
             summary: metrics.map(|(summary, ..)| summary.clone()),
             commands: metrics
                 .and_then(|(_, history, _)| Some(history.recent.at(now, MAX_AGE)?.commands)),

@@ -34,8 +34,7 @@ pub struct Request {
     /// The same for the samples of the last day, but `None` requests none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) day_ms: Option<u64>,
-    /// Requests [`Findings`](crate::console::diagnosis::Findings) instead. Sent only to a node whose reply had a
-    /// challenge.
+    /// Requests [`Findings`](crate::console::diagnosis::Findings) instead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub viewer: Option<Credentials>,
 }
@@ -50,7 +49,7 @@ pub struct Reply {
     pub(super) samples: Vec<Point>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) day: Vec<Point>,
-    /// The challenge for viewers on this connection. `None` from a release that reports no findings.
+    /// The challenge for viewers on this connection.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub challenge: Option<Challenge>,
 }
@@ -68,7 +67,7 @@ pub struct Summary {
     is_https: bool,
     /// Whether the HTTP port listens only on loopback addresses.
     is_http_local: bool,
-    /// Why the node cannot do the work of its role, in one line. Releases before 0.10 send no more than this of its state.
+    /// Why the node cannot do the work of its role, in one line.
     pub(super) problem: Option<String>,
     /// A replica's lag in bytes.
     pub(super) lag: Option<u64>,
@@ -83,7 +82,7 @@ pub struct Summary {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     databases: Vec<Database>,
     #[serde(flatten)]
-    health: NodeHealth,
+    pub(super) health: NodeHealth,
     /// When a backup of this node was last completed, or a recording was last up to date.
     #[serde(skip_serializing_if = "Option::is_none")]
     backed_up_ms: Option<i64>,
@@ -132,26 +131,6 @@ impl Summary {
             databases: report.map(usage::databases).unwrap_or_default(),
             health,
             backed_up_ms: saves.backed_up_ms.max(saves.recorded_ms),
-        }
-    }
-
-    /// Returns the node's report. That of a release before 0.10 is completed from its role and its `problem`.
-    pub(super) fn health(&self, is_replica: bool) -> NodeHealth {
-        let health = self.health.clone();
-        match (health.state, &self.problem) {
-            (State::Unknown, None) => NodeHealth {
-                state: State::Up,
-                write_refusal: is_replica.then_some(WriteRefusal::NotPrimary),
-                is_replica,
-                is_partial: true,
-                ..health
-            },
-            (State::Unknown, Some(problem)) => NodeHealth {
-                write_refusal: health.write_refusal.or(Some(WriteRefusal::Unknown)),
-                cause: Some(problem.clone()),
-                ..health
-            },
-            _ => health,
         }
     }
 }

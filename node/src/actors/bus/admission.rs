@@ -17,7 +17,7 @@ use tracing::warn;
 
 use super::codec::NodeId;
 use super::link::{Authenticated, Close, Origin};
-use super::messages::{BusReport, Release};
+use super::messages::BusReport;
 use super::{BusActor, Target};
 
 /// Tracks processes that share a node ID.
@@ -58,9 +58,6 @@ pub(super) fn new_process_id() -> ProcessId {
 impl BusActor {
     /// Returns whether a connection that has just authenticated may become a link.
     fn admits_process(&mut self, identity: &Authenticated, ctx: &mut Context<Self>) -> bool {
-        let Some(process) = identity.process else {
-            return true;
-        };
         let (peer, node) = (identity.peer, id::NodeId::new(identity.peer));
         let registered = self.wanted.get(&peer).map(|wanted| Target {
             address: wanted.address.clone(),
@@ -78,7 +75,7 @@ impl BusActor {
         match self
             .duplicate_guard
             .duplicates
-            .admit(node, established, process, route)
+            .admit(node, established, identity.process, route)
         {
             Admission::Accept => return true,
             Admission::Replace => {
@@ -133,8 +130,7 @@ impl Handler<Authenticated> for BusActor {
             return false;
         };
         link.up = Some((peer, Instant::now()));
-        link.process = identity.process;
-        link.version = identity.version;
+        link.process = Some(identity.process);
         link.auth = identity.auth.clone();
         self.exited.remove(&peer);
         let dialled = link.target.clone();
@@ -146,9 +142,7 @@ impl Handler<Authenticated> for BusActor {
                 address,
                 is_outbound: dialled.is_some(),
                 local: identity.local,
-                release: identity
-                    .process
-                    .map_or(Release::Earlier, |_| Release::Current(identity.version)),
+                version: identity.version,
                 process: identity.process,
             });
         }

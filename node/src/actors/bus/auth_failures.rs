@@ -1,9 +1,10 @@
-//! Logs the parameter that prevents a peer from authenticating, without repeating it for every attempt.
+//! Logs what prevents a peer from authenticating, without repeating it for every attempt.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
+use almandine_cluster::version::UPGRADE_STEP;
 use almandine_engine::cluster::bus_counters::DropReason;
 use tracing::warn;
 
@@ -22,9 +23,10 @@ impl AuthFailureLog {
     /// Records that a connection with `peer` failed before it was authenticated.
     pub(super) fn record(&mut self, peer: SocketAddr, error: &LinkError) {
         let advice = match error.drop_reason() {
-            // The tag is a frame's HMAC, whose key is derived from the secret.
+            // The tag is a frame's MAC, whose key is derived from the secret.
             Some(DropReason::Tag) => "it uses a different cluster-secret or password",
             Some(DropReason::Plaintext) => "it does not use TLS; check tls-cluster on both nodes",
+            Some(DropReason::Outdated) => UPGRADE_STEP,
             _ => return,
         };
         self.0.retain(|_, at| at.elapsed() < QUIET_PERIOD);

@@ -23,7 +23,7 @@ use super::Shared;
 use super::access::Access;
 use super::codec::{ClusterId, Frame, FrameDecoder, FrameEncoder, Key, LinkError, NodeId, TAG_LEN};
 use super::connection::{FrameReader, FrameWriter};
-use super::greeting::{GREETING_LEN, Side, derive_keys, has_password};
+use super::greeting::{GREETING_LEN, Side, derive_keys, parse_greeting};
 use super::watch::Endpoints;
 use crate::actors::stream::Stream;
 
@@ -60,7 +60,7 @@ impl Greeted {
         access: &Access,
         shared: &Shared,
     ) -> Result<Proved, LinkError> {
-        if !has_password(&self.own) || !has_password(&self.theirs) {
+        if !parse_greeting(&self.own)?.has_password || !parse_greeting(&self.theirs)?.has_password {
             let accepted = access.secrets(self.peer, self.ip);
             let own = (!accepted.is_empty()).then_some(access.secret.as_slice());
             return self.send_then_receive(stream, own, &accepted, shared).await;
@@ -128,7 +128,7 @@ impl Greeted {
                 cluster: ClusterId::default(),
                 ..shared.keepalive()
             };
-            let _writer = send(write_half, Key::Blake3([0; 32]), refusal, shared).await?;
+            let _writer = send(write_half, Key([0; 32]), refusal, shared).await?;
             let _ = reader.next().await;
             return Err(LinkError::Rejected(DropReason::Tag));
         };

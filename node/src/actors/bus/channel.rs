@@ -7,8 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, Addr, AsyncContext, Context, Handler, Message, Recipient};
-use almandine_cluster::version::ClusterVersion;
+use actix::{Actor, Addr, Context, Handler, Message, Recipient};
 use almandine_engine::cluster::bus_counters::DropReason;
 use bytes::Bytes;
 use tokio::io::split;
@@ -18,7 +17,7 @@ use super::access::PeerAuth;
 use super::codec::{Kind, LinkError, NodeId};
 use super::connection::{AuthenticatedStream, FrameReader, FrameWriter};
 use super::link::{Authenticated, Origin};
-use super::messages::{DialOnce, Payload};
+use super::messages::DialOnce;
 use super::{BusActor, Shared, Target};
 use crate::actors::stream::Stream;
 
@@ -48,8 +47,6 @@ pub struct Bus {
 pub struct Channel {
     pub reader: Reader,
     pub writer: Writer,
-    /// The highest cluster version that both nodes support.
-    pub peer_version: ClusterVersion,
 }
 
 /// The receiving half of a connection.
@@ -79,23 +76,6 @@ pub struct Incoming {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Accept(pub Service, pub Recipient<Incoming>);
-
-/// Queries the highest cluster version that a peer supports. Replies `None` if there is no link to it.
-#[derive(Message)]
-#[rtype(result = "Option<ClusterVersion>")]
-pub struct PeerVersion(pub NodeId);
-
-/// Sends pub/sub data over the ordinary bus link, to a node whose release has no pub/sub channels. Such a node is
-/// recognized by its lack of a process ID. Replies false if the node is disconnected, in which case it is dialled, or
-/// has been upgraded.
-#[derive(Message)]
-#[rtype(result = "bool")]
-pub struct PostToEarlierRelease {
-    /// The node and its bus address.
-    pub to: DialOnce,
-    /// `None` only checks the link.
-    pub frame: Option<Payload>,
-}
 
 fn io_error(error: LinkError) -> io::Error {
     match error {
@@ -129,7 +109,6 @@ impl Bus {
                 stream.identity,
                 shared.clone(),
             )),
-            Err(LinkError::Rejected(DropReason::Version)) => Err(io::ErrorKind::Unsupported.into()),
             Err(error) => Err(io_error(error)),
         }
     }
@@ -148,7 +127,6 @@ impl Channel {
                 frames: output,
                 shared: bus,
             },
-            peer_version: peer.version,
         }
     }
 
@@ -232,48 +210,17 @@ impl Handler<Accept> for BusActor {
     }
 }
 
-impl Handler<PeerVersion> for BusActor {
-    type Result = Option<ClusterVersion>;
-
-    fn handle(&mut self, PeerVersion(peer): PeerVersion, _: &mut Context<Self>) -> Self::Result {
-        self.links_to(peer).next().map(|link| link.version)
-    }
-}
-
 impl Handler<Incoming> for BusActor {
     type Result = ();
 
     fn handle(&mut self, incoming: Incoming, _: &mut Context<Self>) {
         let is_duplicate = self
             .links_to(incoming.peer())
-            .any(|link| link.process != incoming.identity.process);
+            .any(|link| link.process != Some(incoming.identity.process));
         match self.services.get(&incoming.service) {
             _ if is_duplicate => self.shared.counters.record_drop(DropReason::Duplicate),
             Some(recipient) => recipient.do_send(incoming),
             None => self.shared.counters.record_drop(DropReason::Kind),
         }
-    }
-}
-
-impl Handler<PostToEarlierRelease> for BusActor {
-    type Result = bool;
-
-    fn handle(
-        &mut self,
-        PostToEarlierRelease { to, frame }: PostToEarlierRelease,
-        ctx: &mut Context<Self>,
-    ) -> bool {
-        if self
-            .links_to(to.peer)
-            .next()
-            .is_none_or(|link| link.process.is_some())
-        {
-            ctx.notify(to);
-            return false;
-        }
-        if let Some(frame) = frame {
-            self.handle(frame.to(to.peer), ctx);
-        }
-        true
     }
 }

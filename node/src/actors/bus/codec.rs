@@ -13,8 +13,6 @@ use std::io;
 
 use almandine_engine::cluster::bus_counters::DropReason;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use hmac::{Hmac, Mac};
-use sha2::Sha256;
 use tokio_util::codec::{Decoder, Encoder};
 
 /// A node ID in wire format.
@@ -24,29 +22,13 @@ pub type ClusterId = [u8; 20];
 
 /// The key for frame tags.
 #[derive(Clone)]
-pub(super) enum Key {
-    HmacSha256(Hmac<Sha256>),
-    /// Several times faster, above all on CPUs without SHA instructions.
-    Blake3([u8; 32]),
-}
+pub(super) struct Key(pub(super) [u8; 32]);
 
 impl Key {
     pub(super) fn tag(&self, header: &[u8], body: &[u8]) -> [u8; TAG_LEN] {
-        match self {
-            Key::HmacSha256(key) => key
-                .clone()
-                .chain_update(header)
-                .chain_update(body)
-                .finalize()
-                .into_bytes()
-                .into(),
-            // Only input that starts at a chunk boundary is hashed in parallel.
-            Key::Blake3(key) => blake3::Hasher::new_keyed(key)
-                .update(body)
-                .update(header)
-                .finalize()
-                .into(),
-        }
+        // The body comes first, because only input that starts at a chunk boundary is hashed in parallel.
+        let mut hasher = blake3::Hasher::new_keyed(&self.0);
+        hasher.update(body).update(header).finalize().into()
     }
 }
 
@@ -62,7 +44,7 @@ const HEADER_LEN: usize = TAG_OFFSET + TAG_LEN;
 /// The frame type, which determines the nodes that accept it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A keepalive, accepted by any node. It may have a body, which older releases ignore.
+    /// A keepalive, accepted by any node. It may have a body.
     Keepalive,
     /// Accepted only by members of the same cluster.
     Member,
@@ -258,7 +240,7 @@ mod tests {
     use super::*;
 
     fn key(secret: &[u8]) -> Key {
-        Key::Blake3(blake3::hash(secret).into())
+        Key(blake3::hash(secret).into())
     }
 
     fn frame(body: &[u8]) -> Frame {

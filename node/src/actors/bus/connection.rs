@@ -5,7 +5,6 @@
 use std::io;
 use std::net::SocketAddr;
 
-use almandine_cluster::version::Feature;
 use almandine_engine::cluster::bus_counters::DropReason;
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
@@ -15,11 +14,8 @@ use tokio_util::codec::{Decoder, Encoder};
 use super::Shared;
 use super::access::{Access, PeerAuth};
 use super::authentication::{Greeted, Proved};
-use super::channel::Service;
 use super::codec::{Frame, FrameDecoder, FrameEncoder, Kind, LinkError, NodeId};
-use super::greeting::{
-    GREETING_LEN, Purpose, Side, common_version, greeting, parse_greeting, parse_process_id,
-};
+use super::greeting::{GREETING_LEN, Purpose, Side, greeting, parse_greeting};
 use super::link::{Authenticated, Origin};
 use super::watch::{Endpoints, Watched};
 use crate::actors::dial::{connect_from, connect_to};
@@ -168,18 +164,17 @@ impl Shared {
         Ok((stream, address, endpoints))
     }
 
-    /// Exchanges greetings with another node. Returns this node's greeting and the peer's.
+    /// Exchanges greetings. Returns this node's greeting and the peer's.
     async fn greet(
         &self,
         stream: &mut Stream,
         purpose: Purpose,
         access: &Access,
     ) -> Result<([u8; GREETING_LEN], [u8; GREETING_LEN]), LinkError> {
-        let (node, own_process) = (self.node(), self.settings.process);
         let has_password = access.protection.is_some();
         let own = greeting(
-            node,
-            own_process,
+            self.node(),
+            self.settings.process,
             self.settings.version,
             purpose,
             has_password,
@@ -190,25 +185,7 @@ impl Shared {
             .read_exact(&mut theirs)
             .await
             .map_err(greeting_error)?;
-        let version = common_version(&own, &theirs);
-        let is_supported = match purpose {
-            // A greeting without a process ID comes from an earlier release, which has no channels.
-            Purpose::Channel(Service::PubSub) => parse_process_id(&theirs).is_some(),
-            Purpose::Channel(Service::Console) => version.supports(Feature::Console),
-            Purpose::Channel(Service::Search) => version.supports(Feature::Search),
-            Purpose::Channel(Service::Endpoint) => version.supports(Feature::Endpoint),
-            Purpose::Control | Purpose::Watch | Purpose::Channel(Service::Slots) => true,
-        };
-        if !is_supported && parse_greeting(&theirs).is_ok() {
-            return Err(LinkError::Rejected(DropReason::Version));
-        }
-        if parse_greeting(&theirs)?.0 != node {
-            return Ok((own, theirs));
-        }
-        Err(LinkError::Rejected(match parse_process_id(&theirs) {
-            Some(other) if other != own_process => DropReason::Duplicate,
-            _ => DropReason::SelfConnection,
-        }))
+        Ok((own, theirs))
     }
 
     /// Connects, exchanges greetings and verifies that the peer knows the secret.
@@ -229,7 +206,16 @@ impl Shared {
             .negotiate_transport(stream, side, &host, &access)
             .await?;
         let (own, theirs) = self.greet(&mut stream, purpose, &access).await?;
-        let (peer, peer_purpose) = parse_greeting(&theirs)?;
+        let announced = parse_greeting(&theirs)?;
+        let peer = announced.node;
+        if peer == parse_greeting(&own)?.node {
+            return Err(LinkError::Rejected(
+                match announced.process == self.settings.process {
+                    true => DropReason::SelfConnection,
+                    false => DropReason::Duplicate,
+                },
+            ));
+        }
         let uses_tls = stream.is_secure();
         let greeted = Greeted {
             side,
@@ -254,7 +240,7 @@ impl Shared {
         // The dialler decides the purpose.
         let purpose = match side {
             Side::Dialler => purpose,
-            Side::Listener => peer_purpose,
+            Side::Listener => announced.purpose,
         };
         if purpose == Purpose::Control {
             frame_writer.enqueue(endpoints.frame(), self)?;
@@ -262,8 +248,8 @@ impl Shared {
         let identity = Authenticated {
             link,
             peer,
-            process: parse_process_id(&theirs),
-            version: common_version(&own, &theirs),
+            process: announced.process,
+            version: announced.version.min(self.settings.version),
             cluster,
             address,
             local: endpoints.local.ip(),

@@ -5,8 +5,8 @@
 //!   [magic 4][version u8][node id 20][nonce 32]
 //! ```
 //!
-//! The nonce is `[marker 8][process id 8][marker 5][cluster version u8][has password u8][random 9]`. Earlier releases
-//! send random bytes in place of the fields that they lack.
+//! The nonce is `[marker 8][process id 8][marker 5][cluster version u8][has password u8][random 9]`. Before
+//! [`Feature::MemberKeys`], the byte for the password is random too.
 //!
 //! The key for each direction is derived from both greetings, so a frame cannot be replayed on another connection or
 //! reflected to its sender.
@@ -36,11 +36,6 @@ const NONCE_LEN: usize = 32;
 const PROCESS_MARKER: [u8; 8] = *b"process:";
 /// Precedes the cluster version in a nonce.
 const VERSION_MARKER: [u8; 5] = *b"vers:";
-const HAS_PASSWORD_AT: usize = GREETING_LEN - NONCE_LEN
-    + PROCESS_MARKER.len()
-    + size_of::<ProcessId>()
-    + VERSION_MARKER.len()
-    + 1;
 /// The domain separation label for key derivation.
 const KEY_LABEL: &[u8] = b"almandine bus 1";
 
@@ -90,48 +85,41 @@ pub(super) fn greeting(
     Ok(greeting)
 }
 
-/// Returns the sender's process ID, or `None` if it runs an earlier release.
-pub(super) fn parse_process_id(greeting: &[u8; GREETING_LEN]) -> Option<ProcessId> {
-    let rest = greeting[GREETING_LEN - NONCE_LEN..].strip_prefix(&PROCESS_MARKER)?;
-    rest.first_chunk().copied().map(ProcessId)
+/// What a peer says of itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Greeting {
+    pub(super) node: NodeId,
+    pub(super) purpose: Purpose,
+    pub(super) process: ProcessId,
+    /// The highest cluster version that it supports.
+    pub(super) version: ClusterVersion,
+    /// Whether a password protects its bus.
+    pub(super) has_password: bool,
 }
 
-/// Returns the highest cluster protocol version that the sender supports.
-fn parse_cluster_version(greeting: &[u8; GREETING_LEN]) -> ClusterVersion {
-    let start = GREETING_LEN - NONCE_LEN + PROCESS_MARKER.len() + size_of::<ProcessId>();
-    match greeting[start..].strip_prefix(&VERSION_MARKER) {
-        Some(&[version, ..]) => ClusterVersion(version),
-        _ => ClusterVersion::BASE,
-    }
-}
-
-/// Returns whether a password protects the sender's bus.
-pub(super) fn has_password(greeting: &[u8; GREETING_LEN]) -> bool {
-    parse_cluster_version(greeting).supports(Feature::MemberKeys) && greeting[HAS_PASSWORD_AT] == 1
-}
-
-/// Returns the highest cluster version that both sides of a connection support.
-pub(super) fn common_version(
-    own: &[u8; GREETING_LEN],
-    theirs: &[u8; GREETING_LEN],
-) -> ClusterVersion {
-    parse_cluster_version(own).min(parse_cluster_version(theirs))
-}
-
-/// Validates a greeting and returns the sender's node ID and the connection's purpose.
-pub(super) fn parse_greeting(
-    greeting: &[u8; GREETING_LEN],
-) -> Result<(NodeId, Purpose), LinkError> {
+/// Validates a greeting. Every other module can rely on a peer having at least [`ClusterVersion::PREVIOUS`].
+pub(super) fn parse_greeting(greeting: &[u8; GREETING_LEN]) -> Result<Greeting, LinkError> {
     let (magic, rest) = greeting.split_at(MAGIC_LEN);
-    let (version, rest) = rest.split_at(1);
     let entry = MAGICS.into_iter().find(|(_, known)| *known == magic);
     let (purpose, _) = entry.ok_or(LinkError::Rejected(DropReason::Greeting))?;
-    if version != [VERSION] {
+    let Some(rest) = rest.strip_prefix(&[VERSION]) else {
         return Err(LinkError::Rejected(DropReason::Version));
-    }
-    let node = rest.first_chunk();
-    let node = node.expect("a greeting contains a node ID");
-    Ok((*node, purpose))
+    };
+    let fields = || {
+        let (node, nonce) = rest.split_first_chunk()?;
+        let (process, rest) = nonce.strip_prefix(&PROCESS_MARKER)?.split_first_chunk()?;
+        let &[version, has_password] = rest.strip_prefix(&VERSION_MARKER)?.first_chunk()?;
+        let version = ClusterVersion(version);
+        Some(Greeting {
+            node: *node,
+            purpose,
+            process: ProcessId(*process),
+            version,
+            has_password: version.supports(Feature::MemberKeys) && has_password == 1,
+        })
+    };
+    let supported = fields().filter(|it| it.version >= ClusterVersion::PREVIOUS);
+    supported.ok_or(LinkError::Rejected(DropReason::Outdated))
 }
 
 /// Derives the send and receive keys for `side`.
@@ -146,25 +134,18 @@ pub(super) fn derive_keys(
         Side::Listener => (theirs, own),
     };
     let key = |from: Side| {
-        let mut mac = hmac_key(secret);
+        let mut mac =
+            Hmac::<Sha256>::new_from_slice(secret).expect("HMAC takes keys of any length");
         for part in [KEY_LABEL, first, second, &[from as u8]] {
             mac.update(part);
         }
-        let key = mac.finalize().into_bytes();
-        match common_version(own, theirs).supports(Feature::Blake3) {
-            true => Key::Blake3(key.into()),
-            false => Key::HmacSha256(hmac_key(&key)),
-        }
+        Key(mac.finalize().into_bytes().into())
     };
     let other = match side {
         Side::Dialler => Side::Listener,
         Side::Listener => Side::Dialler,
     };
     (key(side), key(other))
-}
-
-fn hmac_key(secret: &[u8]) -> Hmac<Sha256> {
-    Hmac::new_from_slice(secret).expect("HMAC takes keys of any length")
 }
 
 #[cfg(test)]
@@ -213,9 +194,14 @@ mod tests {
                 true,
             )
             .unwrap();
-            assert!(has_password(&bytes));
-            assert_eq!(parse_process_id(&bytes), Some(ProcessId([7; 8])));
-            assert_eq!(parse_greeting(&bytes).unwrap(), ([3; 20], purpose));
+            let expected = Greeting {
+                node: [3; 20],
+                purpose,
+                process: ProcessId([7; 8]),
+                version: ClusterVersion::SUPPORTED,
+                has_password: true,
+            };
+            assert_eq!(parse_greeting(&bytes).unwrap(), expected);
         }
         let mut bytes = greeting(
             [3; 20],
@@ -225,7 +211,7 @@ mod tests {
             false,
         )
         .unwrap();
-        assert!(!has_password(&bytes));
+        assert!(!parse_greeting(&bytes).unwrap().has_password);
         bytes[4] = 9;
         assert_eq!(
             parse_greeting(&bytes).unwrap_err().drop_reason(),
@@ -235,6 +221,20 @@ mod tests {
         assert_eq!(
             parse_greeting(&bytes).unwrap_err().drop_reason(),
             Some(DropReason::Greeting)
+        );
+    }
+
+    #[test]
+    fn a_peer_below_the_previous_cluster_version_is_refused() {
+        let refusal = |version| {
+            let (version, process) = (ClusterVersion(version), ProcessId([7; 8]));
+            let bytes = greeting([3; 20], process, version, Purpose::Control, false).unwrap();
+            parse_greeting(&bytes).err().and_then(|it| it.drop_reason())
+        };
+        assert_eq!(refusal(ClusterVersion::PREVIOUS.0), None);
+        assert_eq!(
+            refusal(ClusterVersion::PREVIOUS.0 - 1),
+            Some(DropReason::Outdated)
         );
     }
 }

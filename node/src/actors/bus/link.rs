@@ -49,7 +49,7 @@ pub(super) struct Close;
 pub(super) struct Authenticated {
     pub(super) link: u64,
     pub(super) peer: NodeId,
-    pub(super) process: Option<ProcessId>,
+    pub(super) process: ProcessId,
     pub(super) version: ClusterVersion,
     pub(super) cluster: ClusterId,
     pub(super) address: SocketAddr,

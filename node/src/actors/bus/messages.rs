@@ -118,10 +118,9 @@ pub enum BusReport {
         is_outbound: bool,
         /// The local address of the connection.
         local: IpAddr,
-        /// The release that the peer runs.
-        release: Release,
-        /// The peer's process, unless it runs [`Release::Earlier`].
-        process: Option<ProcessId>,
+        /// The highest cluster version that both nodes support.
+        version: ClusterVersion,
+        process: ProcessId,
     },
     /// [`Meet`] has reached a node, which may have had a link already.
     Met {
@@ -154,23 +153,4 @@ pub enum BusReport {
         /// A human-readable explanation.
         reason: String,
     },
-}
-
-/// Which release a peer runs, as its greeting (its first handshake message) shows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Release {
-    /// Commit `24e64f3` or older, whose greeting has no process ID.
-    Earlier,
-    /// A release whose greeting includes a process ID, with the highest cluster version that both nodes support.
-    Current(ClusterVersion),
-}
-
-impl Release {
-    /// Returns the highest cluster version that the release supports.
-    pub fn version(self) -> ClusterVersion {
-        match self {
-            Release::Earlier => ClusterVersion::BASE,
-            Release::Current(version) => version,
-        }
-    }
 }

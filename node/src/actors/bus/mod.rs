@@ -51,7 +51,6 @@ use actix::{
     Actor, Addr, AsyncContext, Context, Handler, Message, Recipient, SpawnHandle, WrapFuture,
 };
 use almandine_cluster::duplicates::ProcessId;
-use almandine_cluster::version::ClusterVersion;
 use almandine_engine::cluster::bus_counters::{BusCounters, DropReason};
 use almandine_platform::net::register_listener;
 use bytes::Bytes;
@@ -169,10 +168,8 @@ struct Link {
     target: Option<Target>,
     /// The peer and the time it authenticated.
     up: Option<(NodeId, Instant)>,
-    /// The peer's process, unless it runs an earlier release.
+    /// The peer's process, once it has authenticated.
     process: Option<ProcessId>,
-    /// The highest cluster version that both nodes support.
-    version: ClusterVersion,
     /// The credentials that the peer presented.
     auth: PeerAuth,
     /// Set if the connection carries no frames and only detects a process exit.
@@ -281,7 +278,6 @@ impl BusActor {
             target,
             up: None,
             process: None,
-            version: ClusterVersion::BASE,
             auth: PeerAuth::default(),
             watch,
         };

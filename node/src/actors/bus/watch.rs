@@ -14,8 +14,7 @@
 //!
 //! Windows resets all connections of a killed process. That looks like a firewall, so it is left to the timeout too.
 //!
-//! Each end reports its view of the addresses in a keepalive with a reserved cluster ID. Older releases ignore that
-//! frame and are not watched.
+//! Each end reports its view of the addresses in a keepalive with a reserved cluster ID.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -98,8 +97,7 @@ impl Endpoints {
         }
     }
 
-    /// Parses a frame body. Returns `None` for an unknown format. Further words are ignored, such as the `reset` that
-    /// older releases add on Windows.
+    /// Parses a frame body. Returns `None` for an unknown format. Further words are ignored.
     pub(super) fn from_text(text: &[u8]) -> Option<Endpoints> {
         let mut words = std::str::from_utf8(text).ok()?.split(' ');
         Some(Endpoints {

@@ -7,10 +7,10 @@ use actix::Addr;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::Machine;
 use almandine_cluster::topology::{Address, Topology};
-use almandine_cluster::version::Feature;
+use almandine_cluster::version::{ClusterVersion, Feature};
 
 use crate::actors::bus::BusActor;
-use crate::actors::bus::messages::{DialOnce, Forget, KeepLink, Meet, Payload, Release};
+use crate::actors::bus::messages::{DialOnce, Forget, KeepLink, Meet, Payload};
 
 /// Ticks after the last message before an on-demand link is closed (30 s).
 const IDLE_TICKS: u32 = 1200;
@@ -22,7 +22,8 @@ const PENDING_MEETS_MAX: usize = 1024;
 pub(super) struct Connection {
     pub(super) remote: IpAddr,
     pub(super) local: IpAddr,
-    pub(super) release: Release,
+    /// The highest cluster version that both nodes support.
+    pub(super) version: ClusterVersion,
 }
 
 impl Connection {
@@ -72,17 +73,11 @@ impl Links {
         self.connections.insert(peer, connection);
     }
 
-    pub(super) fn is_earlier_release(&self, peer: NodeId) -> bool {
-        self.connections
-            .get(&peer)
-            .is_some_and(|it| it.release == Release::Earlier)
-    }
-
     /// Whether `peer` is connected and can read the messages of `feature`.
     pub(super) fn supports(&self, peer: NodeId, feature: Feature) -> bool {
         self.connections
             .get(&peer)
-            .is_some_and(|it| it.release.version().supports(feature))
+            .is_some_and(|it| it.version.supports(feature))
     }
 
     /// Returns this node's address, given that `peer` sees it at `seen`.
@@ -287,7 +282,7 @@ mod tests {
             let connection = Connection {
                 remote: ip("127.0.0.6"),
                 local: ip(local),
-                release: Release::Earlier,
+                version: ClusterVersion::SUPPORTED,
             };
             assert_eq!(connection.own_ip(ip(seen)), ip(adopted));
         }

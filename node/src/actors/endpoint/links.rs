@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 use actix::Addr;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::ExternalPrimary;
+use almandine_cluster::version::UPGRADE_STEP;
 use almandine_cluster::view::Verdict;
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::node::Node;
-use almandine_forwarding::wire::{Hello, REVISION_QUERY, Request, Response, Status};
+use almandine_forwarding::wire::{Hello, REVISION, REVISION_QUERY, Request, Response, Status};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
@@ -58,9 +59,9 @@ struct Link {
     answered: u64,
     awaits_status: bool,
     has_reported: bool,
-    /// The revision of the messages that the owner knows.
-    revision: u8,
-    /// The unanswered queries for it.
+    /// The owner could not decode our messages, so it is not used. Only a node of another site can be that old.
+    is_outdated: bool,
+    /// The unanswered queries for the revision.
     queries: usize,
     /// `None` within this process.
     silence: Option<Rc<Silence>>,
@@ -92,16 +93,16 @@ impl Links {
     }
 
     pub(super) fn status(&self, peer: &Peer) -> Option<Status> {
-        self.open.get(peer)?.status
-    }
-
-    pub(super) fn revision(&self, peer: &Peer) -> u8 {
-        self.open.get(peer).map_or(1, |link| link.revision)
+        self.open.get(peer).filter(|link| !link.is_outdated)?.status
     }
 
     pub(super) fn set_revision(&mut self, peer: &Peer, revision: u8) {
         if let Some(link) = self.open.get_mut(peer) {
-            (link.revision, link.queries) = (revision, link.queries.saturating_sub(1));
+            link.queries = link.queries.saturating_sub(1);
+            if revision < REVISION && !link.is_outdated {
+                warn!("Cannot forward requests to the other site: {UPGRADE_STEP}");
+                link.is_outdated = true;
+            }
         }
     }
 
@@ -137,7 +138,7 @@ impl Links {
     /// Whether a former primary is alive, and has yet to respond to [`Links::await_former_primary`].
     pub(super) fn is_handing_over(&self, peer: &Peer) -> bool {
         self.open.get(peer).is_some_and(|link| {
-            (link.awaits_status || (link.revision >= 2 && link.queries > 0))
+            (link.awaits_status || link.queries > 0)
                 && link
                     .silence
                     .as_ref()
@@ -235,7 +236,7 @@ impl Links {
                 answered: 0,
                 awaits_status: true,
                 has_reported: false,
-                revision: 1,
+                is_outdated: false,
                 queries: 1,
                 silence,
                 _task,

@@ -37,8 +37,8 @@ pub(super) struct Sources {
     latest: RefCell<Option<Arc<Diagnosis>>>,
     /// The query in flight. It outlives a request that times out, so a busy command thread has at most one to answer.
     query: Mutex<Option<Query>>,
-    /// The queue of each peer's connection, or `None` if the peer's release accepts no inquiries.
-    peers: RefCell<BTreeMap<NodeId, Option<mpsc::Sender<Inquiry>>>>,
+    /// The queue of each peer's connection.
+    peers: RefCell<BTreeMap<NodeId, mpsc::Sender<Inquiry>>>,
 }
 
 type Query = Pin<Box<dyn Future<Output = Result<Arc<Diagnosis>, MailboxError>>>>;
@@ -56,12 +56,8 @@ impl Sources {
     /// Returns the queue of inquiries for a connection to `peer`.
     pub(super) fn attach(&self, peer: NodeId) -> mpsc::Receiver<Inquiry> {
         let (sender, receiver) = mpsc::channel(QUEUE);
-        self.peers.borrow_mut().insert(peer, Some(sender));
+        self.peers.borrow_mut().insert(peer, sender);
         receiver
-    }
-
-    pub(super) fn record_older_release(&self, peer: NodeId) {
-        self.peers.borrow_mut().insert(peer, None);
     }
 
     /// Forgets the peers that are no longer polled.
@@ -107,7 +103,6 @@ impl Sources {
     ) -> Result<oneshot::Receiver<Findings>, Outcome> {
         let peers = self.peers.borrow();
         let queue = peers.get(&peer).ok_or(Outcome::NoReply)?;
-        let queue = queue.as_ref().ok_or(Outcome::OlderRelease)?;
         let ((reply, receiver), viewer) = (oneshot::channel(), viewer.clone());
         let sent = queue.try_send(Inquiry { viewer, reply });
         sent.map(|()| receiver).map_err(|_| Outcome::NoReply)

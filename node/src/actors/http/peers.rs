@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 
 use actix::{ActorFutureExt, AsyncContext, Context, Handler, WrapFuture};
 use almandine_cluster::id::NodeId;
-use almandine_cluster::version::Feature;
 use almandine_cluster::view::Verdict;
 use almandine_engine::report::members::Members;
 use almandine_engine::report::{Detail, NodeReport};
@@ -26,7 +25,7 @@ use tracing::debug;
 
 use super::diagnosis::Inquiry;
 use super::{HttpActor, HttpContext};
-use crate::actors::bus::channel::{Accept, Bus, Channel, Incoming, PeerVersion, Service};
+use crate::actors::bus::channel::{Accept, Bus, Channel, Incoming, Service};
 use crate::actors::bus::messages::DialOnce;
 use crate::actors::config::messages::GetBus;
 use crate::actors::task::{self, AbortOnDrop};
@@ -35,8 +34,6 @@ use crate::actors::task::{self, AbortOnDrop};
 const IO_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay before dialling again after an error.
 const RETRY: Duration = Duration::from_secs(2);
-/// The delay before checking whether a peer with an older release has been upgraded.
-const UPGRADE_RETRY: Duration = Duration::from_secs(60);
 
 /// The tasks that poll peers, by node and bus address.
 pub(super) struct Pollers {
@@ -85,29 +82,12 @@ impl Poller {
         loop {
             let Err(error) = self.poll().await;
             debug!(%error, address = %self.address, "Cannot read the metrics of a peer");
-            if error.kind() == io::ErrorKind::Unsupported {
-                self.context
-                    .console
-                    .borrow_mut()
-                    .record_older_release(self.peer);
-                self.context.diagnosis.record_older_release(self.peer);
-                sleep(UPGRADE_RETRY).await;
-            } else {
-                sleep(RETRY).await;
-            }
+            sleep(RETRY).await;
         }
     }
 
     async fn poll(&self) -> io::Result<Infallible> {
         let (console, peer) = (&self.context.console, self.peer.bytes());
-        // An older release would count the connection as a bad greeting.
-        let version = self.bus.actor.send(PeerVersion(peer)).await;
-        if version
-            .map_err(io::Error::other)?
-            .is_some_and(|it| !it.supports(Feature::Console))
-        {
-            return Err(io::ErrorKind::Unsupported.into());
-        }
         let address = self.address.to_string();
         let to = DialOnce { peer, address };
         let mut channel = self.bus.dial(Service::Console, to).await?;
@@ -115,17 +95,12 @@ impl Poller {
         loop {
             let request = console.borrow().request(Instant::now(), self.peer);
             let mut reply = Reply::decode(&channel.exchange(request.encode()?, IO_TIMEOUT).await?)?;
-            let challenge = reply.challenge.take();
+            let challenge = reply.challenge.take().ok_or(io::ErrorKind::InvalidData)?;
             console
                 .borrow_mut()
                 .record_reply(Instant::now(), self.peer, reply);
-            if let Some(challenge) = challenge {
-                let inquiries = inquiries.get_or_insert_with(|| sources.attach(self.peer));
-                forward(inquiries, &challenge, &mut channel).await?;
-            } else {
-                sources.record_older_release(self.peer);
-                sleep(ChartSamples::INTERVAL).await;
-            }
+            let inquiries = inquiries.get_or_insert_with(|| sources.attach(self.peer));
+            forward(inquiries, &challenge, &mut channel).await?;
         }
     }
 }

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::Attempt;
-use almandine_cluster::version::Feature;
 use almandine_cluster::view::Verdict;
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::execution::slot_transfer::TransferError;
@@ -18,7 +17,7 @@ use almandine_engine::node::Node;
 use almandine_engine::node::effects::{Effect, PersistenceRequest};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
 
 use super::wire::{Message, unexpected};
 use super::{KEEPALIVE_INTERVAL, Transfers};
@@ -146,14 +145,6 @@ async fn request_save(
     request: Message,
 ) -> io::Result<Result<(), SaveFailed>> {
     let mut channel = transfers.dial(replica).await?;
-    if !channel.peer_version.supports(Feature::SavedImports) {
-        let replica = transfers.views.borrow().topology.label(replica).to_string();
-        warn!(
-            replica,
-            "A replica runs an earlier release, and cannot be asked to save the keys of a migration"
-        );
-        return Ok(Ok(()));
-    }
     request.send(&mut channel).await?;
     loop {
         match timeout(SILENCE_MAX, Message::receive(&mut channel)).await?? {

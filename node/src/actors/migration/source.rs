@@ -33,7 +33,7 @@ pub(super) async fn send(
     let migration = migration.ok_or_else(|| link_error(io::ErrorKind::AddrNotAvailable.into()))?;
     let channel = transfers.dial(migration.target.primary).await;
     let mut channel = channel.map_err(link_error)?;
-    let mut source = Source::new(attempt, channel.peer_version);
+    let mut source = Source::new(attempt);
     let mut event = Event::Done;
     loop {
         let effects = source.step(Instant::now(), event)?;

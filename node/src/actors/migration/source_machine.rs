@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 
 use almandine_cluster::planted::Bug;
 use almandine_cluster::topology::{Attempt, Confirmed, MigrationChange};
-use almandine_cluster::version::{ClusterVersion, Feature};
 use almandine_engine::execution::slot_transfer::{Checkpoint, Chunk, ExportStage, TransferError};
 
 use super::wire::{Message, unexpected};
@@ -105,13 +104,12 @@ fn send(chunk: Chunk, then: Vec<Effect>) -> Vec<Effect> {
 }
 
 impl Source {
-    pub(super) fn new(attempt: Attempt, target: ClusterVersion) -> Source {
-        let can_repeat = target.supports(Feature::SavedImports);
+    pub(super) fn new(attempt: Attempt) -> Source {
         Source {
             attempt,
             state: State::Beginning,
             save: Save::default(),
-            save_repeats_left: if can_repeat { SAVE_REPEATS_MAX } else { 0 },
+            save_repeats_left: SAVE_REPEATS_MAX,
         }
     }
 

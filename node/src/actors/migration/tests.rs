@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use almandine_cluster::id::MigrationId;
 use almandine_cluster::topology::{Attempt, Confirmed};
-use almandine_cluster::version::ClusterVersion;
 use almandine_engine::execution::slot_transfer::{Checkpoint, Chunk, ExportStage};
 
 use super::source_machine::{Effect, Event, Source};
@@ -13,12 +12,7 @@ use super::wire::Message;
 
 /// Runs a source against a target that replies to each `Confirm` after `latency`. A reply is `y` (confirmed) or `n`.
 /// Returns the steps that follow the initial copy.
-fn run_source(
-    version: ClusterVersion,
-    latency: Duration,
-    keeps_saving: bool,
-    replies: &str,
-) -> String {
+fn run_source(latency: Duration, keeps_saving: bool, replies: &str) -> String {
     let attempt = Attempt {
         id: MigrationId::new([7; 20]),
         number: 1,
@@ -28,7 +22,7 @@ fn run_source(
         _ => Message::NotYet,
     });
     let mut replies = [Message::NotYet, Message::Ready].into_iter().chain(replies);
-    let mut source = Source::new(attempt, version);
+    let mut source = Source::new(attempt);
     let mut now = Instant::now();
     let mut event = Event::Done;
     let mut trace = String::new();
@@ -63,25 +57,23 @@ fn run_source(
 
 #[test]
 fn source_pauses_and_commits_only_after_confirmations() {
-    let run = |replies| run_source(ClusterVersion::SUPPORTED, Duration::ZERO, false, replies);
+    let run = |replies| run_source(Duration::ZERO, false, replies);
     assert_eq!(run("nnyy"), "keys keys keys pause final commit finish");
     assert_eq!(run("yn"), "keys pause final error");
 }
 
 #[test]
-fn source_repeats_the_save_twice_at_most_and_only_if_the_target_can() {
-    let run = |version| run_source(version, Duration::ZERO, true, "yyyy");
+fn source_repeats_the_save_twice_at_most() {
     assert_eq!(
-        run(ClusterVersion::SUPPORTED),
+        run_source(Duration::ZERO, true, "yyyy"),
         "keys again keys again keys pause final commit finish"
     );
-    assert_eq!(run(ClusterVersion::BASE), "keys pause final commit finish");
 }
 
 #[test]
 fn source_limits_slow_passes_and_the_wait_for_a_save() {
     let latency = Duration::from_secs(1800);
-    let run = |replies| run_source(ClusterVersion::SUPPORTED, latency, false, replies);
+    let run = |replies| run_source(latency, false, replies);
     assert_eq!(
         run("yyyyyyyyy"),
         "keys ".repeat(8) + "pause final commit finish"

@@ -12,8 +12,6 @@ const CANDIDATES_MAX: usize = 16;
 pub(super) struct Ready {
     responses: Vec<Response>,
     bytes: usize,
-    /// Whether the entry node knows [`Response::Multicast`].
-    pub(super) multicasts: bool,
     /// The positions of the latest messages.
     candidates: VecDeque<usize>,
     /// The position of each attachment's last event, once there is a candidate.
@@ -29,7 +27,7 @@ impl Ready {
     pub(super) fn push_event(&mut self, attachment: AttachmentId, event: Event) {
         let mut at = self.responses.len();
         match event {
-            Event::Push(offset, bytes) if self.multicasts => {
+            Event::Push(offset, bytes) => {
                 if let Some(joined) = self.join(attachment, offset, &bytes) {
                     at = joined;
                 } else {
@@ -83,10 +81,7 @@ mod tests {
 
     #[test]
     fn a_message_is_sent_once_but_overtakes_no_event_of_its_receiver() {
-        let mut ready = Ready {
-            multicasts: true,
-            ..Ready::default()
-        };
+        let mut ready = Ready::default();
         let message = || Event::Push(7, "news".into());
         ready.push_event(1, message());
         ready.push_event(2, message());

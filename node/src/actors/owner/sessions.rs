@@ -42,8 +42,6 @@ pub(super) struct Sessions {
     sessions: BTreeMap<AttachmentId, Hosted>,
     requests: VecDeque<Request>,
     requests_charge: InTransit,
-    /// The revision of the messages that the entry node knows.
-    revision: u8,
     parsed: almandine_protocol::Batch,
     outbox: Outbox,
     signaller: mpsc::UnboundedSender<(AttachmentId, Signal)>,
@@ -128,7 +126,6 @@ impl Sessions {
             sessions: BTreeMap::new(),
             requests: requests.into(),
             requests_charge: InTransit::default(),
-            revision: 1,
             parsed: almandine_protocol::Batch::default(),
             outbox: Outbox::default(),
             signaller,
@@ -216,9 +213,7 @@ impl Sessions {
             }
         }
         for (attachment, dropped) in std::mem::take(&mut self.dropped) {
-            let obstacle = dropped
-                .obstacle
-                .filter(|_| is_primary && self.revision >= 2);
+            let obstacle = dropped.obstacle.filter(|_| is_primary);
             let end = obstacle.map_or(Event::Dropped, Event::Unconfirmed);
             self.outbox
                 .send(attachment, dropped.has_unstarted_batch.then(not_run));
@@ -257,7 +252,6 @@ impl Sessions {
                 None => self.run(attachment, batch),
             },
             request if request == REVISION_QUERY => {
-                (self.revision, self.outbox.ready.multicasts) = (2, true);
                 self.outbox.ready.push(Response::Revision(REVISION));
             }
             Request::Interrupt(attachment) => {
@@ -354,8 +348,7 @@ impl Sessions {
             }
             Step::Busy => {
                 self.running.insert(attachment, self.offset);
-                self.outbox
-                    .send(attachment, (self.revision >= 2).then_some(Event::Busy));
+                self.outbox.send(attachment, Some(Event::Busy));
                 return self.queue(attachment, None, barrier);
             }
             Step::Paused => Either::Left(wait_for_unpause(self.node.clone(), session.id())),
@@ -374,12 +367,7 @@ impl Sessions {
         });
     }
 
-    fn answer(
-        &mut self,
-        attachment: AttachmentId,
-        mut answer: Answer,
-        barrier: Option<WriteBarrier>,
-    ) {
+    fn answer(&mut self, attachment: AttachmentId, answer: Answer, barrier: Option<WriteBarrier>) {
         let Some(Hosted {
             session, deferred, ..
         }) = self.sessions.get_mut(&attachment)
@@ -394,9 +382,6 @@ impl Sessions {
             &session.client.bytes_out,
             answer.outcome.replies.len() as u64,
         );
-        if answer.end == End::Refused && self.revision < 2 {
-            answer.end = End::Close;
-        }
         if matches!(answer.end, End::Close | End::Refused) {
             self.remove(attachment);
         }

@@ -1,7 +1,7 @@
 //! The messages of `PubSubActor`.
 
 use actix::{Message, Recipient};
-use almandine_cluster::frame::Publish;
+use almandine_engine::cluster::publish_queue::Publish;
 use almandine_engine::cluster::publish_queue::Reservation;
 
 /// Clients of this node have published these messages. The `Reservation` counts them toward the queue limit. Sent by

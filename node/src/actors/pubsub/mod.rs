@@ -7,7 +7,6 @@
 //! A slow node slows publishers down, because queued messages count toward a size limit (through a `Reservation`) at
 //! which publishers wait. Only messages for a node that is dead or stalled are dropped.
 
-mod earlier_release;
 pub mod messages;
 mod queue;
 mod receiver;
@@ -20,11 +19,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use actix::{Actor, Context, Handler, Recipient};
-use almandine_cluster::frame::Publish;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::Kind;
 use almandine_cluster::view::Direction;
 use almandine_engine::cluster::Cluster;
+use almandine_engine::cluster::publish_queue::Publish;
 use almandine_engine::cluster::publish_queue::is_gap_notice;
 use almandine_engine::node::Node;
 use tracing::debug;
@@ -66,7 +65,6 @@ impl Links {
 }
 
 impl PubSubActor {
-    /// Creates the actor. The control links of `bus` carry the messages for nodes that run an earlier release.
     pub fn new(node: Arc<Node>, bus: Bus, exit_guard: ExitGuard) -> Self {
         PubSubActor {
             links: Rc::new(Links {

@@ -8,7 +8,7 @@
 
 use std::io;
 
-use almandine_cluster::frame::Publish;
+use almandine_engine::cluster::publish_queue::Publish;
 
 const HEADER_LEN: usize = 17;
 

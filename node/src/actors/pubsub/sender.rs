@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::earlier_release;
 use super::queue::Queue;
 use crate::actors::bus::channel::{Reader, Service, Writer};
 
@@ -48,12 +47,7 @@ fn stall_timeout(queue: &Queue) -> Duration {
 
 async fn connect_and_send(queue: &Queue, counts: &Counts) -> io::Result<()> {
     let target = queue.target().ok_or(io::ErrorKind::AddrNotAvailable)?;
-    let channel = match queue.links.bus.dial(Service::PubSub, target.clone()).await {
-        Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-            return earlier_release::send(queue, &target).await;
-        }
-        dialled => dialled?,
-    };
+    let channel = queue.links.bus.dial(Service::PubSub, target).await?;
     tokio::select! {
         result = read_acknowledgements(channel.reader, queue, counts) => result,
         result = send(channel.writer, queue, counts) => result,

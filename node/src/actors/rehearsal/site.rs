@@ -196,10 +196,6 @@ async fn ask(
         let [reply] = client
             .pipeline([&[b"CLUSTER", b"SITELINK", b"CAPABILITIES"]])
             .await?;
-        if matches!(&reply, Value::Error(text) if text.starts_with(b"ERR unknown subcommand or wrong"))
-        {
-            return Ok(Answer::default());
-        }
         let theirs = accept(reply)?
             .bytes()
             .and_then(|it| Capabilities::decode(it, now_ms()));

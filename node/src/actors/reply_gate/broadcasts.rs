@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use almandine_cluster::frame::Publish;
+use almandine_engine::cluster::publish_queue::Publish;
 use almandine_journal::journal::{ReplyStatus, WriteBarrier};
 use tracing::warn;
 

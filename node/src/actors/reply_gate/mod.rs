@@ -17,7 +17,7 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use actix::{Actor, AsyncContext, Context, Handler, Recipient};
-use almandine_cluster::frame::Publish;
+use almandine_engine::cluster::publish_queue::Publish;
 use almandine_engine::cluster::publish_queue::gap_notice;
 use almandine_engine::node::Node;
 use almandine_journal::journal::{ReplyStatus, WriteBarrier};

@@ -8,6 +8,7 @@ use almandine_cluster::site::foreign::{self, Fence, Imports};
 use almandine_cluster::site::{Mismatch, PollResult, Sample};
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::{ExternalPrimary, PeerKind, Site};
+use almandine_cluster::version::UPGRADE_STEP;
 use almandine_protocol::{Value, info_field};
 
 use super::poller::mismatch;
@@ -55,9 +56,7 @@ pub(super) async fn identify(client: &mut Client, is_sharded: bool) -> io::Resul
         .iter()
         .any(|name| info_field(&info, name).is_some())
     {
-        return Err(io::Error::other(
-            "it runs an earlier release of Almandine; upgrade it first",
-        ));
+        return Err(io::Error::other(UPGRADE_STEP));
     }
     // Redis before 6 has no users, and is not supported. A missing permission should show now, too.
     read_users(client).await?;

@@ -69,13 +69,6 @@ impl Expression {
         columns
     }
 
-    pub(crate) fn uses_calendar(&self) -> bool {
-        let mut is_used = false;
-        self.0
-            .visit(&mut |node| is_used |= matches!(node, Node::Call(Function::Calendar(_), _)));
-        is_used
-    }
-
     pub(crate) fn evaluate(&self, row: &[Value], allowance: &mut Allowance) -> Result<Value> {
         self.0.evaluate(row, allowance).map(Cow::into_owned)
     }

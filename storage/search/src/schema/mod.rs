@@ -8,7 +8,7 @@ mod vocabulary;
 
 use almandine_storage::Kind;
 
-pub use self::catalog::{Catalog, Entry, RequiredFeatures, Source};
+pub use self::catalog::{Catalog, Entry, Source};
 pub(crate) use self::document::{Document, Rendering, Selector};
 pub(crate) use self::field::{ELEMENTS, FLAGS, Field, Flag, METRICS, Type, VAMANA, VectorType};
 pub(crate) use self::input::{Input, Inputs};
@@ -185,32 +185,6 @@ impl Definition {
     /// Never empty. The empty prefix covers all keys.
     pub fn prefixes(&self) -> &[Vec<u8>] {
         &self.prefixes
-    }
-
-    /// Returns what a release must support to accept the definition.
-    pub fn required_features(&self) -> RequiredFeatures {
-        RequiredFeatures {
-            search_options: self.needs_search_options(),
-            search_languages: self.needs_search_languages(),
-        }
-    }
-
-    fn needs_search_options(&self) -> bool {
-        let is_phonetic_or_shape =
-            |field: &Field| field.has(Flag::Phonetic) || matches!(field.kind, Type::Shape(_));
-        self.language == Language::Chinese
-            || self.language_field.is_some()
-            || self.score_field.is_some()
-            || self.fields.iter().any(is_phonetic_or_shape)
-            || self
-                .filter
-                .as_ref()
-                .is_some_and(|filter| filter.expression.uses_calendar())
-    }
-
-    fn needs_search_languages(&self) -> bool {
-        let is_vamana = |field: &Field| matches!(field.kind, Type::Vector(it) if it.is_vamana);
-        self.language.needs_search_languages() || self.fields.iter().any(is_vamana)
     }
 
     /// Whether a reply with all fields of a hash leaves this one out.

@@ -35,7 +35,7 @@ pub(super) struct Cursor {
 
 impl Cursor {
     pub(super) async fn open(job: &Job, plan: &Plan, paging: Paging) -> Result<Cursor> {
-        let detail = if job.can_load_late(plan) {
+        let detail = if plan.can_load_late() {
             Detail::Brief
         } else {
             Detail::Complete

@@ -34,27 +34,10 @@ fn pop_checked(rows: &mut Rows, plan: &Plan) -> Result<Option<Row>> {
 }
 
 impl Job {
-    fn has_older_node(&self) -> bool {
-        self.shards
-            .as_ref()
-            .is_some_and(|shards| shards.has_older_node())
-    }
-
-    pub(super) fn can_load_late(&self, plan: &Plan) -> bool {
-        plan.can_load_late() && !self.has_older_node()
-    }
-
     pub(super) async fn gather(&self, part: Part) -> Result<Vec<Rows>> {
         let Some(shards) = &self.shards else {
             return Ok(vec![Box::pin(self.compute(part, Role::Whole)).await?]);
         };
-        if (part.needs_search_options() || self.operation == Operation::Profile)
-            && self.has_older_node()
-        {
-            return Err(Error::Cluster(
-                "ERR A node runs a release without this feature; upgrade it first".into(),
-            ));
-        }
         let deadline = self.deadline.map(|deadline| deadline + GRACE);
         let answers = shards.ask(Question::encode(self, part), deadline).await?;
         answers
@@ -82,7 +65,7 @@ impl Job {
 
     /// Returns the complete result of a plan.
     pub(super) async fn results(&self, plan: &Plan) -> Result<Rows> {
-        if self.shards.is_some() && plan.offset() >= DEEP_OFFSET && self.can_load_late(plan) {
+        if self.shards.is_some() && plan.offset() >= DEEP_OFFSET && plan.can_load_late() {
             for _ in 0..PAGE_ATTEMPTS {
                 let mut brief = self.branch(plan, 0, Detail::Brief).await?;
                 let count = brief.count;

@@ -52,9 +52,6 @@ pub struct Request {
 pub trait Shards {
     /// Returns the result of [`Indexes::answer`] on each shard. Together, they must cover every key exactly once.
     fn ask(&self, question: Vec<u8>, deadline: Option<Instant>) -> Pending<Vec<Chunks>>;
-
-    /// Whether a node runs a release that understands only the questions of cluster version 7.
-    fn has_older_node(&self) -> bool;
 }
 
 pub(super) struct Job {

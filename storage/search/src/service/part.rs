@@ -43,16 +43,6 @@ pub(super) enum Part {
     },
 }
 
-impl Part {
-    /// Whether releases before cluster version 9 cannot answer.
-    pub(super) fn needs_search_options(&self) -> bool {
-        !matches!(
-            self,
-            Part::Statistics(_) | Part::Rows(..) | Part::Figures | Part::Tags | Part::Deletion
-        )
-    }
-}
-
 /// A shard parses the command again, so it must have the same definition.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Question {

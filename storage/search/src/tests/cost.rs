@@ -68,15 +68,8 @@ fn shards_send_only_the_documents_of_a_deep_page() {
         "FT.SEARCH i * SORTBY n DESC WITHSORTKEYS LIMIT 1995 10",
         "FT.AGGREGATE i * LOAD * APPLY -@n AS m SORTBY 1 @m LIMIT 1800 10",
     ] {
-        for has_older_node in [false, true] {
-            cluster.cluster.has_older_node.set(has_older_node);
-            assert_eq!(cluster.ask(query), node.ask(query));
-            assert_eq!(
-                cluster.cluster.traffic.take() > 200_000,
-                has_older_node,
-                "{query}"
-            );
-        }
+        assert_eq!(cluster.ask(query), node.ask(query));
+        assert!(cluster.cluster.traffic.take() <= 200_000, "{query}");
     }
 }
 

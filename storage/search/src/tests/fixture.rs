@@ -24,7 +24,6 @@ pub(super) struct Cluster {
     shards: RefCell<Vec<Node>>,
     /// The size of all answers.
     pub(super) traffic: Cell<usize>,
-    pub(super) has_older_node: Cell<bool>,
 }
 
 pub(super) struct Deployment {
@@ -104,10 +103,6 @@ impl Shards for Cluster {
         Box::pin(std::future::ready(
             self.shards.borrow_mut().iter_mut().map(answer).collect(),
         ))
-    }
-
-    fn has_older_node(&self) -> bool {
-        self.has_older_node.get()
     }
 }
 

@@ -24,11 +24,6 @@ pub(crate) enum Language {
 impl Language {
     pub(crate) const ENGLISH: Language = Language::Snowball(Algorithm::English);
 
-    /// Whether releases before cluster version 16 refuse it.
-    pub(crate) fn needs_search_languages(self) -> bool {
-        matches!(self, Language::Snowball3(algorithm) if algorithm != frostem::Algorithm::Russian)
-    }
-
     /// Puts a word into the form in which the index has it: in lower case, and Chinese in simplified characters.
     pub(crate) fn fold(self, word: &[u8]) -> Cow<'_, [u8]> {
         let word = lowercase(word);

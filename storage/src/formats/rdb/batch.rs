@@ -29,16 +29,6 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Returns the file offset and the type of each key.
-    pub fn kinds(&self) -> impl Iterator<Item = (u64, crate::Kind)> {
-        self.items
-            .iter()
-            .filter_map(|(offset, item, _)| match item {
-                Item::Entry(entry) => Some((*offset, entry.value.kind())),
-                _ => None,
-            })
-    }
-
     fn push(&mut self, offset: u64, item: Item<'_>) {
         let (mut item, mut borrowed) = swap_borrowed(item, [&[], &[]]);
         let short = string_of(&mut item)

@@ -55,10 +55,9 @@ pub(super) fn run_all(options: Options, seeds: Range<u64>) -> Done {
     let is_replicated = setting.mode != Mode::Standalone;
     let is_cluster = is_replicated && rng.below(2) == 0;
     let has_older_releases = is_replicated && rng.below(3) == 0;
-    match (is_cluster, has_older_releases) {
-        (true, true) => reshapes::form(&mut trial, &reshapes::TWO_SHARDS, 2, &[])?,
-        (true, false) => databases::form_for_setting(&mut trial, &reshapes::TWO_SHARDS, 2)?,
-        (false, _) => trial.form_shard()?,
+    match is_cluster {
+        true => databases::form_for_setting(&mut trial, &reshapes::TWO_SHARDS, 2)?,
+        false => trial.form_shard()?,
     }
     trial.store_saved_keys()?;
     eviction::store_cache(&mut trial)?;

@@ -212,7 +212,7 @@ fn frame_label(mut bytes: &[u8]) -> Option<Sent> {
                         .map(|name| Sent::Bus(name.to_owned()))
                 }
             },
-            Ok(Body::Zone(_) | Body::SettingsDigest(_) | Body::Moved(_)) => None,
+            Ok(Body::SettingsDigest(_) | Body::Moved(_)) => None,
             Ok(other) => Some(Sent::Bus(other.name().to_owned())),
             Err(_) => endpoint_label(body).or_else(|| migration_label(body)),
         };

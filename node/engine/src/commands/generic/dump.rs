@@ -7,8 +7,6 @@ use almandine_catalog::{
 use almandine_storage::formats::rdb::{self, Verify};
 use almandine_storage::{Usage, Value, ValueRef};
 
-use crate::cluster::upgrade::feature_for;
-use crate::commands::features::require_feature;
 use crate::commands::{Call, Command, CommandResult, NodeCall, Run};
 
 const BUSY: CommandError = CommandError::new("BUSYKEY Target key name already exists.");
@@ -86,7 +84,7 @@ impl Options {
 
 fn restore(node_call: &mut NodeCall<'_>) -> CommandResult {
     let (key, options) = (node_call.args.at(1), Options::parse(node_call.args)?);
-    let call = node_call.keys();
+    let call = &mut node_call.keys();
     let existed = call.keys.contains(key);
     if existed && !options.replaces {
         return Err(BUSY);
@@ -98,10 +96,6 @@ fn restore(node_call: &mut NodeCall<'_>) -> CommandResult {
     let payload = call.args.at(3);
     let value = rdb::restore(payload, call.thresholds, call.rng, Verify::Yes);
     let value = value.map_err(|error| restore_error(error, key))?;
-    if let Some(feature) = feature_for(value.kind()) {
-        require_feature(node_call, feature)?;
-    }
-    let call = &mut node_call.keys();
     let expire_at = match (ttl, options.is_absolute) {
         (0, _) => None,
         (at, true) => Some(at),
@@ -226,7 +220,6 @@ pub(super) const RESTORE_ASKING: Command = Command {
 
 #[cfg(test)]
 mod tests {
-    use almandine_cluster::version::Feature;
     use almandine_datatypes::Origin;
 
     use super::rdb;
@@ -279,44 +272,6 @@ mod tests {
             (format!("RESTORE k {} {TEN}", i64::MAX), "0 | ".to_owned()),
         ] {
             assert_eq!(fixture.side_effects(&line), expected, "{line}");
-        }
-    }
-
-    #[test]
-    fn refuses_a_type_that_an_older_member_lacks() {
-        for (line, is_new) in [
-            ("TS.ADD k 1 1", true),
-            ("FT.SUGADD k tea 1", true),
-            ("SET k v", false),
-        ] {
-            let (mut source, mut payload) = (Fixture::new(), Vec::new());
-            source.run(line);
-            rdb::dump(
-                source.dbs[0].view(b"k").unwrap(),
-                rdb::Compression::None,
-                &mut payload,
-            );
-            for (command, origin, is_checked) in [
-                ("RESTORE", Origin::Local, true),
-                ("RESTORE-ASKING", Origin::Local, true),
-                ("RESTORE", Origin::Backup, true),
-                ("RESTORE", Origin::Primary, false),
-                ("RESTORE", Origin::Aof, false),
-            ] {
-                let mut fixture = Fixture::in_cluster(cluster_view(1));
-                let config = &fixture.node.cluster.as_ref().unwrap().config;
-                config.update(|status| {
-                    status
-                        .peer_versions
-                        .insert(node(4), Feature::Search.version())
-                });
-                fixture.origin = origin;
-                let reply =
-                    fixture.request(&[command.as_bytes(), b"k", b"0", &payload].map(Vec::from));
-                let is_refused = reply.ends_with(b"upgrade it first\r\n");
-                assert_eq!(is_refused, is_new && is_checked, "{line}, {origin:?}");
-                assert_eq!(fixture.dbs[0].contains(b"k"), !is_refused);
-            }
         }
     }
 

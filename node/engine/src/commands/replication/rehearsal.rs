@@ -1,4 +1,4 @@
-//! `REPLCONF rehearse CLUSTER:NODE [logins DIGESTS] [capabilities yes]`, with which a replica checks that it could
+//! `REPLCONF rehearse CLUSTER:NODE [logins DIGESTS] capabilities yes`, with which a replica checks that it could
 //! replicate from this node, and take its place. A standalone node has the name `-`.
 
 use std::collections::BTreeSet;
@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use almandine_acl::member;
 use almandine_catalog::CommandError;
 use almandine_health::UserLogins;
-use almandine_journal::replication::requirements::ReplicaRequirements;
 
 use crate::commands::{CommandResult, NodeCall};
 
@@ -33,12 +32,7 @@ pub(super) fn answer(call: &mut NodeCall<'_>) -> CommandResult {
     if !may_list_users {
         own.users.iter_mut().for_each(|it| it.name.clear());
     }
-    match call.args.is(call.args.len() - 2, "capabilities") {
-        true => call.reply.bulk(&own.encode()),
-        false => call
-            .reply
-            .simple(&ReplicaRequirements::new(call.params, &own).to_string()),
-    }
+    call.reply.bulk(&own.encode());
     Ok(())
 }
 

@@ -35,7 +35,7 @@ fn start(call: &mut NodeCall<'_>) -> CommandResult {
     }
     let run = replication.verification.request_run();
     let run = run.ok_or(CommandError::new(
-        "ERR The primary runs an earlier release or another server",
+        "ERR The primary is not an Almandine node",
     ))?;
     call.services.effects().emit(Effect::VerificationChanged);
     write_number(call, run);

@@ -2,10 +2,8 @@
 
 use almandine_catalog::params::Params;
 use almandine_catalog::{CommandError, OwnedRequest};
-use almandine_cluster::version::Feature;
 use almandine_protocol::Version;
 
-use crate::commands::features::require_feature;
 use crate::commands::settings::{self, rights};
 use crate::commands::{CommandResult, NodeCall, config};
 
@@ -68,7 +66,6 @@ fn set(call: &mut NodeCall<'_>) -> CommandResult {
     );
     // An application sets the dialect once, and its queries must keep their meaning on every member.
     if call.cluster.topology().is_some() {
-        require_feature(call, Feature::SearchOptions)?;
         return settings::change(call, "config|set", request.args());
     }
     let chosen = config::parse_assignments(call, request.args())?;

@@ -3,13 +3,11 @@
 use almandine_acl::Permissions;
 use almandine_catalog::CommandError;
 use almandine_cluster::topology::{Change, SettingValue, SettingsUpdate};
-use almandine_cluster::version::Feature;
 use almandine_search::{Catalog, Command, Entry, Source};
 
 use super::{authorize, failure, queries, require_top_level, words};
 use crate::cluster::errors::refusal_error;
 use crate::commands::cluster::DISABLED;
-use crate::commands::features::require_feature;
 use crate::commands::settings::rights;
 use crate::commands::{CommandResult, NodeCall};
 
@@ -49,7 +47,6 @@ pub(super) fn create(call: &mut NodeCall<'_>) -> CommandResult {
     if call.db != 0 && !call.origin.is_replay() {
         return Err(CommandError::new("Cannot create index on db != 0"));
     }
-    require_feature(call, Feature::Search)?;
     change(call)
 }
 
@@ -94,7 +91,7 @@ fn command(call: &NodeCall<'_>) -> Result<Command, CommandError> {
     Ok([vec![name], words(call.args)?].concat())
 }
 
-/// Checks the client's access to the indexes before and after its command, and that all members can apply it.
+/// Checks the client's access to the indexes before and after its command.
 fn admit(call: &NodeCall<'_>) -> CommandResult {
     let catalog = call.registries.search.indexes.catalog();
     let name = call.args.at(1);
@@ -109,13 +106,6 @@ fn admit(call: &NodeCall<'_>) -> CommandResult {
     )?;
     if let Some(definition) = catalog.preview(&command(call)?).map_err(failure)? {
         rights::require_prefixes(call, definition.prefixes(), Permissions::READ)?;
-        let required = definition.required_features();
-        if required.search_options {
-            require_feature(call, Feature::SearchOptions)?;
-        }
-        if required.search_languages {
-            require_feature(call, Feature::SearchLanguages)?;
-        }
     }
     Ok(())
 }

@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use almandine_catalog::{Acl, Cause, CommandError, Flags, Group};
 use almandine_cluster::slot::SlotSet;
-use almandine_cluster::version::Feature;
 use almandine_datatypes::label_query::{Ceiling, Query};
 use almandine_datatypes::work::check_overflow;
 use almandine_protocol::Reply;
@@ -15,7 +14,6 @@ use super::{BYTES_MAX, WORDS_MAX, queries};
 use crate::clients::reply_limit::ReplyLimit;
 use crate::cluster::label_query::{LabelRequest, decode_matches};
 use crate::cluster::search::Subject;
-use crate::commands::features::require_feature;
 use crate::commands::{Command, CommandResult, NodeCall, Run};
 
 const NOT_AT_TOP_LEVEL: CommandError =
@@ -73,7 +71,6 @@ fn peers(call: &NodeCall<'_>) -> Result<Peers, CommandError> {
     if call.in_exec {
         return Err(NOT_AT_TOP_LEVEL);
     }
-    require_feature(call, Feature::TimeSeries)?;
     Peers::new(&call.registries.search, call.services.effects())
         .ok_or(Cause::ClusterDown.error("The cluster is down"))
 }

@@ -33,8 +33,6 @@ const CURSOR_BITS: u32 = 31;
 pub(crate) struct Peers {
     view: LatestView,
     effects: EffectSink,
-    /// See [`Shards::has_older_node`].
-    pub(super) has_older_node: bool,
 }
 
 /// Returns the primaries that own slots.
@@ -76,7 +74,6 @@ impl Peers {
         Some(Peers {
             view: search.view.clone()?,
             effects: effects.clone(),
-            has_older_node: false,
         })
     }
 
@@ -215,10 +212,6 @@ impl Peers {
 }
 
 impl Shards for Peers {
-    fn has_older_node(&self) -> bool {
-        self.has_older_node
-    }
-
     fn ask(&self, question: Vec<u8>, deadline: Option<Instant>) -> Pending<Vec<Chunks>> {
         let subject = move |slots| Subject::Part {
             slots,

@@ -7,12 +7,10 @@ use std::time::{Duration, Instant};
 use almandine_acl::Permissions;
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
-use almandine_cluster::version::Feature;
 use almandine_search::{Chunks, Operation, Request, Shards, Task, Turn};
 
 use super::peers::Peers;
 use super::{authorize, failure, require_top_level, words};
-use crate::commands::features::older_member;
 use crate::commands::{CommandResult, NodeCall};
 use crate::process::scheduler;
 use crate::registries::search::{Owner, query_memory};
@@ -22,9 +20,7 @@ use crate::registries::wait::Wait;
 const ATOMIC_TIMEOUT: Duration = Duration::from_millis(500);
 
 fn peers(call: &NodeCall<'_>) -> Option<Peers> {
-    let mut peers = Peers::new(&call.registries.search, call.services.effects())?;
-    peers.has_older_node = older_member(call, Feature::SearchOptions).is_some();
-    Some(peers)
+    Peers::new(&call.registries.search, call.services.effects())
 }
 
 fn start(

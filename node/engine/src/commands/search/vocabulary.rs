@@ -3,15 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use almandine_acl::Permissions;
-use almandine_cluster::version::Feature;
 use almandine_search::{Catalog, Operation};
 
 use super::{authorize, definitions, failure};
-use crate::commands::features::require_feature;
 use crate::commands::{CommandResult, NodeCall};
 
 pub(super) fn update_synonyms(call: &mut NodeCall<'_>) -> CommandResult {
-    require_feature(call, Feature::SearchOptions)?;
     definitions::change(call)
 }
 
@@ -34,7 +31,6 @@ pub(super) fn dump_synonyms(call: &mut NodeCall<'_>) -> CommandResult {
 
 /// FT.DICTADD and FT.DICTDEL.
 pub(super) fn change_dictionary(call: &mut NodeCall<'_>) -> CommandResult {
-    require_feature(call, Feature::SearchOptions)?;
     let name = call.args.at(1);
     let size = |catalog: &Catalog| catalog.dictionary_words(name).map_or(0, BTreeSet::len);
     let before = size(call.registries.search.indexes.catalog());

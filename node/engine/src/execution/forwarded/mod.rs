@@ -348,7 +348,7 @@ fn prepare(
     }
     let state = transfer::forwarded(session);
     state.heard = None;
-    // Only the entry node knows the latest token, so it closes an idle client. One of an earlier release does not.
+    // Only the entry node knows the latest token, so it closes an idle client.
     state.is_refused |= !is_empty
         && state
             .reported

@@ -7,10 +7,10 @@ mod slots;
 #[cfg(test)]
 mod tests;
 
+use crate::cluster::publish_queue::Publish;
 use almandine_catalog::channels::Kind;
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::{Args, Cause, CommandError, Flags, Traits, conditions};
-use almandine_cluster::frame::Publish;
 use almandine_cluster::slot::Slot;
 use almandine_cluster::view::{self, Down, Presence, Redirection};
 use almandine_protocol::Reply;

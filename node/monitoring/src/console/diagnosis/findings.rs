@@ -26,7 +26,6 @@ pub enum Outcome {
     Shown,
     /// The node does not accept the viewer.
     Denied,
-    OlderRelease,
     /// The node or its command thread has not replied in time.
     #[default]
     #[serde(other)]
@@ -214,7 +213,6 @@ mod tests {
     use almandine_storage::{KeySize, Kind};
 
     use super::*;
-    use crate::console::summary::{Reply, Request};
     use almandine_acl::{AclSnapshot, DEFAULT_USER};
     use almandine_engine::commands::table;
     use almandine_engine::report::commands::{Errors, SlowLog};
@@ -272,16 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_of_other_releases_are_understood() {
-        let request = Request::decode(br#"{"history_ms":5}"#).unwrap();
-        assert!(request.viewer.is_none());
-        assert_eq!(request.encode().unwrap(), br#"{"history_ms":5}"#);
-        assert!(
-            Reply::decode(br#"{"samples":[]}"#)
-                .unwrap()
-                .challenge
-                .is_none()
-        );
+    fn unknown_fields_and_outcomes_are_understood() {
         let later = Findings::decode(br#"{"coverage":{"outcome":"new"},"locks":[]}"#).unwrap();
         assert_eq!(later.coverage.outcome, Outcome::NoReply);
     }

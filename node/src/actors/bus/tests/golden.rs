@@ -8,6 +8,8 @@ use std::path::Path;
 use bytes::BytesMut;
 use tokio_util::codec::{Decoder, Encoder};
 
+use almandine_engine::cluster::bus_counters::DropReason;
+
 use crate::actors::bus::codec::{FrameDecoder, FrameEncoder};
 use crate::actors::bus::greeting::{GREETING_LEN, Purpose, Side, derive_keys, parse_greeting};
 
@@ -25,7 +27,8 @@ fn unpack(archive: &Path, name: &str) -> Vec<u8> {
 }
 
 #[test]
-fn connections_of_every_release_authenticate_and_encode_unchanged() {
+fn recorded_connections_authenticate_and_encode_unchanged_or_are_refused_as_outdated() {
+    let (mut accepted, mut refused) = (0, 0);
     let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/data/golden/releases");
     for release in fs::read_dir(releases).unwrap() {
         let archive = release.unwrap().path();
@@ -36,7 +39,18 @@ fn connections_of_every_release_authenticate_and_encode_unchanged() {
             (Side::Listener, &listener, &dialler),
         ] {
             let (greeting, frames) = sent.split_first_chunk::<GREETING_LEN>().unwrap();
-            assert_eq!(parse_greeting(greeting).unwrap().1, Purpose::Control);
+            match parse_greeting(greeting) {
+                Ok(announced) => assert_eq!(announced.purpose, Purpose::Control),
+                Err(error) => {
+                    assert_eq!(error.drop_reason(), Some(DropReason::Outdated));
+                    let name = archive.file_name().unwrap().to_str().unwrap();
+                    let minor: u32 = name.split('.').nth(1).unwrap().parse().unwrap();
+                    assert!(minor < 10, "{name} is refused");
+                    refused += 1;
+                    continue;
+                }
+            }
+            accepted += 1;
             let (key, _) = derive_keys(SECRET, side, greeting, received.first_chunk().unwrap());
             let (mut decoder, mut encoder) =
                 (FrameDecoder::new(vec![key.clone()]), FrameEncoder::new(key));
@@ -50,4 +64,5 @@ fn connections_of_every_release_authenticate_and_encode_unchanged() {
             );
         }
     }
+    assert!(accepted > 0 && refused > 0);
 }

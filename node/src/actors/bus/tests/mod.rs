@@ -1,6 +1,7 @@
 use std::future::Future;
 
 use actix::System;
+use almandine_cluster::version::ClusterVersion;
 use almandine_storage::Rng;
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

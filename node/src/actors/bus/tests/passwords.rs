@@ -116,7 +116,7 @@ fn a_stranger_receives_nothing_that_depends_on_the_password() {
         let mut received = Vec::new();
         stream.read_to_end(&mut received).await.unwrap();
         let mut frames = BytesMut::from(&received[GREETING_LEN..]);
-        let mut decoder = FrameDecoder::new(vec![codec::Key::Blake3([0; 32])]);
+        let mut decoder = FrameDecoder::new(vec![codec::Key([0; 32])]);
         let refusal = decoder.decode(&mut frames).unwrap().unwrap();
         assert_eq!((refusal.cluster, frames.len()), ([0; 20], 0));
     });

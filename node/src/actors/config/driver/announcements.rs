@@ -5,7 +5,6 @@ use almandine_cluster::frame::Body;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::location::Location;
 use almandine_cluster::machine::Event;
-use almandine_cluster::version::Feature;
 
 use super::ClusterDriver;
 
@@ -28,12 +27,7 @@ impl ClusterDriver {
         for &peer in peers {
             self.announce_sentinel_port(peer);
             self.announce_digest(peer);
-            let body = if self.links.supports(peer, Feature::Regions) {
-                Body::Location(location.clone())
-            } else {
-                Body::Zone(location.zone.clone())
-            };
-            self.send_to(peer, body);
+            self.send_to(peer, Body::Location(location.clone()));
         }
         self.record_location(self.myself, location);
         let home = params.cluster_home_region.clone();

@@ -1,13 +1,10 @@
 //! Handles what the bus reports: links that open and close, and frames from peers.
 
-use std::sync::atomic::Ordering;
-
 use almandine_cluster::driver::Input;
 use almandine_cluster::duplicates::ProcessId;
 use almandine_cluster::failover;
 use almandine_cluster::frame::{Body, Frame};
 use almandine_cluster::id::NodeId;
-use almandine_cluster::location::Location;
 use almandine_cluster::machine::Event;
 use almandine_cluster::version::ClusterVersion;
 use almandine_cluster::view::{Direction, Link};
@@ -18,7 +15,6 @@ use tracing::{debug, info, warn};
 use super::ClusterDriver;
 use crate::actors::bus::messages::BusReport;
 use crate::actors::config::links::Connection;
-use crate::actors::pubsub::messages::Published;
 
 impl ClusterDriver {
     pub(in super::super) fn on_bus_report(&mut self, report: BusReport) {
@@ -39,7 +35,7 @@ impl ClusterDriver {
                 address,
                 is_outbound,
                 local,
-                release,
+                version,
                 process,
             } => {
                 self.publish_process(NodeId::new(peer), process);
@@ -49,7 +45,7 @@ impl ClusterDriver {
                     Connection {
                         remote,
                         local,
-                        release,
+                        version,
                     },
                     is_outbound,
                 );
@@ -108,11 +104,7 @@ impl ClusterDriver {
         self.links.up(node, connection);
         self.publish_link(node, Some(is_outbound));
         self.detect(failover::Event::LinkUp { node });
-        let version = connection.release.version();
-        self.observe(|status| {
-            status.peer_versions.retain(|&peer, _| self.is_known(peer));
-            status.peer_versions.insert(node, version);
-        });
+        let version = connection.version;
         self.handle(Event::Version { node, version });
         let source_ip = connection.remote;
         self.handle(Event::LinkUp { node, source_ip });
@@ -120,7 +112,7 @@ impl ClusterDriver {
     }
 
     /// Publishes the process that the bus has admitted as `peer`. No other may replicate from this node under that ID.
-    fn publish_process(&self, peer: NodeId, process: Option<ProcessId>) {
+    fn publish_process(&self, peer: NodeId, process: ProcessId) {
         let earlier = self
             .shared()
             .config
@@ -129,13 +121,13 @@ impl ClusterDriver {
             .get(&peer)
             .copied();
         // A process that starts from a restored disk repeats the sequence numbers of earlier ones.
-        if earlier.is_some() && earlier != process {
+        if earlier.is_some_and(|earlier| earlier != process) {
             self.detect(failover::Event::ProcessReplaced { node: peer });
         }
         self.observe(|status| {
             let processes = &mut status.peer_processes;
-            processes.retain(|&node, _| self.is_known(node) && node != peer);
-            processes.extend(process.map(|process| (peer, process)));
+            processes.retain(|&node, _| self.is_known(node));
+            processes.insert(peer, process);
         });
     }
 
@@ -196,23 +188,10 @@ impl ClusterDriver {
                     _ => {}
                 }
                 match frame.body {
-                    Body::Zone(zone) => self.record_location(peer, Location::in_zone(zone)),
                     Body::Location(location) => self.record_location(peer, location),
                     Body::SettingsDigest(digest) => self.record_digest(peer, Some(digest)),
                     Body::Moved(moved) => self.dial_moved(moved),
                     Body::SentinelPort(port) => self.record_sentinel_port(peer, port),
-                    Body::Publish(publish) if same_cluster => {
-                        // Only earlier releases publish over this link, which must not wait for a stalled command
-                        // thread.
-                        if let Some(shard) = &self.shard
-                            && shard.try_send(Published(vec![publish])).is_err()
-                        {
-                            self.shared()
-                                .publish_queue
-                                .dropped
-                                .fetch_add(1, Ordering::Relaxed);
-                        }
-                    }
                     _ => self.drive(Input::Received(frame, observed_ip)),
                 }
             }

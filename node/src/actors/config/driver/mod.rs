@@ -302,8 +302,6 @@ impl ClusterDriver {
                     changes: writes,
                     are_independent,
                 }),
-                Effect::Send { to, frame, .. }
-                    if frame.body.needs_current_release() && self.links.is_earlier_release(to) => {}
                 Effect::Send { to, address, frame } => {
                     self.count_message(&frame.body, Direction::To);
                     self.links.send(to, address.as_ref(), encode_frame(&frame));
@@ -398,7 +396,7 @@ impl ClusterDriver {
     /// (`goal`): the numbers of primaries and replicas requested with CLUSTER LAYOUT.
     fn log_plan(&self, previous: &Topology) {
         if self.topology.version() > previous.version() {
-            info!(version = %self.topology.version(), "The cluster version was raised; earlier releases can no longer be members");
+            info!(version = %self.topology.version(), "The cluster version was raised; a release without that version can no longer be a member");
         }
         let (Some(goal), Some(before), true) = (
             self.topology.goal(),
@@ -528,12 +526,9 @@ impl ClusterDriver {
 /// Encodes a frame for the bus.
 fn encode_frame(frame: &Frame) -> Payload {
     let kind = match frame.body {
-        Body::Propose(_)
-        | Body::Raft(_)
-        | Body::Failover(_)
-        | Body::Publish(_)
-        | Body::Switchover { .. } => Kind::Member,
-        // Gossip about changed addresses travels in a keepalive, whose body older releases ignore.
+        Body::Propose(_) | Body::Raft(_) | Body::Failover(_) | Body::Switchover { .. } => {
+            Kind::Member
+        }
         Body::Moved(_) => Kind::Keepalive,
         _ => Kind::Join,
     };

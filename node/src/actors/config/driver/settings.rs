@@ -4,7 +4,6 @@
 use almandine_cluster::frame::Body;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{SettingsDigest, Topology};
-use almandine_cluster::version::Feature;
 use tracing::warn;
 
 use super::ClusterDriver;
@@ -20,11 +19,11 @@ impl ClusterDriver {
         }
     }
 
-    /// Sends the digest to a member, if it supports the cluster protocol version that added cluster-wide settings.
+    /// Sends the digest to a connected member.
     pub(super) fn announce_digest(&mut self, peer: NodeId) {
         if let Some(digest) = self.digest
             && self.topology.member(peer).is_some()
-            && self.links.supports(peer, Feature::Managed)
+            && self.links.address_of(peer).is_some()
         {
             self.send_to(peer, Body::SettingsDigest(digest));
         }

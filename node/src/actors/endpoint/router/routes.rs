@@ -65,10 +65,9 @@ impl Routes for ConnectionRoutes<'_> {
             })
             .then(|| Owner {
                 epoch,
-                kind: match (primary, router.links.revision(primary)) {
-                    (Peer::Foreign(_), _) => OwnerKind::Foreign,
-                    (_, 2..) => OwnerKind::Current,
-                    _ => OwnerKind::Older,
+                kind: match primary {
+                    Peer::Foreign(_) => OwnerKind::Foreign,
+                    _ => OwnerKind::Almandine,
                 },
             })
     }
@@ -81,11 +80,8 @@ impl Routes for ConnectionRoutes<'_> {
         self.0.lost_primaries
     }
 
-    fn attach(&mut self, shard: ShardId, mut attach: Attach) -> AttachmentId {
+    fn attach(&mut self, shard: ShardId, attach: Attach) -> AttachmentId {
         let peer = self.0.primary(shard).expect("the shard is ready").0.clone();
-        if self.0.links.revision(&peer) < 3 {
-            attach.quiet_from = None;
-        }
         self.0.last_attachment += 1;
         let id = self.0.last_attachment;
         let upstream = match &peer {

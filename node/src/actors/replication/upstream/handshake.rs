@@ -7,7 +7,6 @@ use almandine_engine::cluster::ClusterView;
 use almandine_engine::node::Node;
 use almandine_journal::journal::{History, Id};
 use almandine_link::attempt::{Comparison, PsyncReply};
-use tracing::info;
 
 use super::LinkError;
 use super::connection::Connection;
@@ -86,7 +85,7 @@ pub(super) async fn confirm_process(to: &mut Connection, node: &Node) -> Result<
     };
     let process = u64::from_be_bytes(process.0).to_string();
     let reply = to.replconf("process-id", &process).await?;
-    match reply.starts_with('+') || reply.starts_with(UNKNOWN_OPTION) {
+    match reply.starts_with('+') {
         true => Ok(()),
         false => Err(refusal("REPLCONF", &reply)),
     }
@@ -115,9 +114,6 @@ async fn identify(
     }
     if let Some(Ok(position)) = reply.strip_prefix('+').map(History::parse) {
         Ok(Some(position))
-    } else if reply.starts_with(UNKNOWN_OPTION) {
-        info!(primary = %view.topology.label(primary), "The primary runs an earlier release and cannot confirm its node ID");
-        Ok(None)
     } else if reply.starts_with("-WRONGNODE") {
         Err(LinkError::WrongNode(reply))
     } else {

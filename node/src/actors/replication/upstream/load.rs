@@ -6,15 +6,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-use almandine_engine::cluster::upgrade::feature_for;
 use almandine_engine::node::Node;
 use almandine_journal::journal::import::RdbImport;
 use almandine_journal::replication::Incompatibility;
 use almandine_resources::moment::now_ms;
 use almandine_resources::progress::Progress;
-use almandine_storage::formats::rdb::{Item, Reader};
+use almandine_storage::formats::rdb::Reader;
 use almandine_storage::keyspace::tier::Overflow;
-use almandine_storage::{Databases, Kind, Rng};
+use almandine_storage::{Databases, Rng};
 use tokio::sync::mpsc;
 
 use super::LinkError;
@@ -137,9 +136,6 @@ fn validate(source: impl Read, node: &Node) -> Result<(), LinkError> {
         let Some(item) = reader.next_item().map_err(rdb_error)? else {
             return check_end(reader);
         };
-        if let Item::Entry(entry) = &item {
-            check_releases(node, entry.value.kind(), at)?;
-        }
         let result = import.validate(&item, &mut empty);
         result.map_err(|message| incompatible(message, at))?;
     }
@@ -159,9 +155,6 @@ fn load(source: impl Read, node: &Arc<Node>, is_validated: bool) -> Result<Loade
     let mut reader = open(source, node)?.with_overflow(node.overflow());
     let mut progress = Progress::since(Instant::now());
     while let Some(batch) = reader.next_batch().map_err(rdb_error)? {
-        if !is_validated {
-            (batch.kinds()).try_for_each(|(at, kind)| check_releases(node, kind, at))?;
-        }
         let result = import.load_batch(batch, &mut dbs);
         result.map_err(|(at, message)| incompatible(message, at))?;
         node.spill_blocking(&mut dbs, 0).map_err(LinkError::Disk)?;
@@ -177,18 +170,6 @@ fn load(source: impl Read, node: &Arc<Node>, is_validated: bool) -> Result<Loade
         indexes: import.indexes,
         scripts: import.scripts,
     })
-}
-
-/// Refuses a type from outside the deployment that one of its members could not load.
-fn check_releases(node: &Node, kind: Kind, offset: u64) -> Result<(), LinkError> {
-    let Some((feature, cluster)) = feature_for(kind).zip(node.cluster.as_ref()) else {
-        return Ok(());
-    };
-    let view = cluster.cluster_view();
-    match cluster.upgrade_obstacle(&view.topology, feature) {
-        Some(reason) if view.replicates_external() => Err(incompatible(reason, offset)),
-        _ => Ok(()),
-    }
 }
 
 fn open<R: Read>(source: R, node: &Node) -> Result<Reader<R>, LinkError> {

@@ -7,7 +7,6 @@ use almandine_cluster::id::NodeId;
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::node::Node;
 use almandine_health::Capabilities;
-use almandine_journal::replication::requirements::ReplicaRequirements;
 use almandine_protocol::Value;
 use almandine_resources::moment::now_ms;
 
@@ -105,8 +104,6 @@ async fn ask(
     let text = reply.text().unwrap_or_default();
     let capabilities = match &reply {
         Value::Bulk(bytes) => Capabilities::decode(bytes, now_ms()),
-        Value::Simple(_) => ReplicaRequirements::parse(&text)
-            .map(|it| it.complete(&node.params(), &node.capabilities())),
         _ => return Ok(Err(format!("-{}", text.escape_debug()).replace("\\'", "'"))),
     };
     Ok(capabilities.ok_or_else(|| "the reply is not understood".to_owned()))

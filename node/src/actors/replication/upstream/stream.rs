@@ -105,7 +105,6 @@ impl Stream<'_> {
                 () = async { sleep(POLL).await }, if has_claim => {}
                 () = link.ack_requested.notified() => {
                     self.prober.accept_requests()?;
-                    // Earlier releases ignore this request.
                     if let Some(name) = node.replication.take_switchover_client() {
                         self.connection.request(&[b"REPLCONF", b"switchover-client", &name]).await?;
                     }

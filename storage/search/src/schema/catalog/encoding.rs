@@ -25,17 +25,6 @@ impl Entry<'_> {
     pub const CLUSTER_BYTES_MAX: usize = 1 << 20;
 }
 
-/// The features of the cluster version that an entry uses, beyond search itself.
-///
-/// The highest version alone would not do, because each feature adds a separate mark to the Raft log.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct RequiredFeatures {
-    /// Cluster version 9: synonyms, dictionaries and further options of an index.
-    pub search_options: bool,
-    /// Cluster version 16: further languages, and SVS-VAMANA.
-    pub search_languages: bool,
-}
-
 fn command(words: &[&[u8]]) -> Command {
     words.iter().map(|word| word.to_vec()).collect()
 }
@@ -177,24 +166,6 @@ impl Catalog {
         let mut commands = Vec::new();
         self.append_commands(entry, &Catalog::default(), &mut commands);
         self.has(entry).then(|| encode_commands(&commands))
-    }
-
-    /// Returns what a release must support to load an entry.
-    pub fn required_features(&self, entry: Entry<'_>) -> RequiredFeatures {
-        match entry {
-            Entry::Index(name) => {
-                let definition = self.definitions.get(name);
-                let mut required = definition
-                    .map(|index| index.required_features())
-                    .unwrap_or_default();
-                required.search_options |= self.synonyms.contains_key(name);
-                required
-            }
-            Entry::Dictionary(_) => RequiredFeatures {
-                search_options: true,
-                search_languages: false,
-            },
-        }
     }
 
     /// Takes over an entry of another catalog, which is faster than loading it again.

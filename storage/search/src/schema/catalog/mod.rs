@@ -5,7 +5,7 @@ mod encoding;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-pub use self::encoding::{Entry, RequiredFeatures};
+pub use self::encoding::Entry;
 use super::vocabulary::check_size;
 use super::{Definition, Field, Synonyms, WordList};
 use crate::error::{Result, ensure, error, unsupported};

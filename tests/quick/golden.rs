@@ -111,11 +111,10 @@ fn bus_messages_of_accepted_peers_decode_and_encode_unchanged() {
 /// Unknown fields are ignored, so a renamed field would otherwise go unnoticed.
 #[test]
 fn console_messages_keep_their_fields() {
-    let request = include_bytes!("../data/golden/console-3/request.json").trim_ascii_end();
-    let reply = include_bytes!("../data/golden/console-3/reply.json").trim_ascii_end();
+    let request = include_bytes!("../data/golden/console-metrics/request.json").trim_ascii_end();
+    let reply = include_bytes!("../data/golden/console-metrics/reply.json").trim_ascii_end();
     let encoded = summary::Request::decode(request).and_then(|it| it.encode());
     assert_eq!(encoded.expect("a valid request"), request);
-    // Version 17 has added the node's report to the summary.
     let report = include_bytes!("../data/golden/console-17/reply.json").trim_ascii_end();
     for golden in [reply, report] {
         let encoded = summary::Reply::decode(golden).and_then(|it| it.encode());

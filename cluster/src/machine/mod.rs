@@ -515,11 +515,9 @@ impl Machine {
             | Body::Dataset { .. }
             | Body::Disband
             | Body::Unsupported { .. }
-            | Body::Zone(_)
             | Body::Location(_)
             | Body::SettingsDigest(_)
-            | Body::JoinWithdrawn { .. }
-            | Body::Publish(_) => self.local.drop_frame(),
+            | Body::JoinWithdrawn { .. } => self.local.drop_frame(),
         }
     }
 

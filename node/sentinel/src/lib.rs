@@ -32,7 +32,7 @@ use almandine_engine::clients::Client;
 use almandine_engine::clients::session::Session;
 use almandine_engine::cluster::{Cluster, ClusterView};
 use almandine_engine::commands;
-use almandine_engine::execution::dispatch::apply_reply_mode;
+use almandine_engine::execution::requests::dispatch::apply_reply_mode;
 use almandine_engine::execution::{Engine, Requests, Stop};
 use almandine_engine::node::Node;
 use almandine_engine::registries::Delivery;

@@ -248,5 +248,5 @@ fn only_the_table_of_restrictions_permits_appends_to_the_journal() {
         !source.is_test() && lines.any(|(_, line)| line.contains("Permit::grant"))
     };
     let found = Vec::from_iter(sources().into_iter().filter(grants).map(|it| it.path));
-    assert_eq!(found, ["node/engine/src/execution/own_writes.rs"]);
+    assert_eq!(found, ["node/engine/src/execution/checks/own_writes.rs"]);
 }

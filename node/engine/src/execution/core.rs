@@ -18,18 +18,18 @@ use almandine_resources::moment::{now_ms, steady_ms};
 use almandine_storage::Disposal;
 
 use super::Keyspace;
-use super::client_eviction::charge_receivers;
-use super::command_feeds::{self};
-use super::compound::SuspendedExecution;
-use super::compression::{self, Compression};
-use super::consistency::{Consistency, record_loaded_writes};
-use super::forwarded::Forwarding;
-use super::journal_writer::JournalWriter;
+use super::checks::consistency::{Consistency, record_loaded_writes};
+use super::checks::own_writes::permit_for_buffer;
 use super::keyspace::{KeyRequest, replace_reply};
-use super::own_writes::permit_for_buffer;
+use super::memory::client_eviction::charge_receivers;
+use super::memory::compression::{self, Compression};
+use super::memory::tier::pressure::TierPressure;
+use super::memory::tier::spilling;
+use super::replication::journal_writer::JournalWriter;
+use super::requests::command_feeds;
+use super::requests::compound::SuspendedExecution;
+use super::requests::forwarded::Forwarding;
 use super::snapshot::Snapshot;
-use super::tier::pressure::TierPressure;
-use super::tier::spilling;
 use crate::clients::session::{Session, TrackingMode};
 use crate::cluster::ClusterState;
 use crate::commands::{Command, CommandResult, NodeCall, Run, Services, table, unreadable};
@@ -380,7 +380,7 @@ impl Core {
     pub fn serve_clients(&mut self) {
         self.phase = Phase::Serving;
         record_loaded_writes(self);
-        super::forwarded::finish_loading(self);
+        super::requests::forwarded::finish_loading(self);
         self.report_new_dataset();
     }
 

@@ -12,8 +12,8 @@ use almandine_resources::memory;
 use almandine_storage::keyspace::tier::PartReads;
 use almandine_storage::{Cause, Databases, Kind, LazyCauses, Rng, Thresholds};
 
-use super::prefetch::likely_key;
-use super::victim_pool::{Eligible, VictimPools, warm_victim};
+use super::memory::victim_pool::{Eligible, VictimPools, warm_victim};
+use super::requests::prefetch::likely_key;
 use crate::clients::session::{LargeRequest, SplicedValues};
 use crate::commands::{Call, Command, CommandResult, KeyHandler, Memory};
 use crate::node::lazyfree::Lazyfree;

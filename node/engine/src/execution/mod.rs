@@ -6,79 +6,45 @@
 //!   run_round(batches) ──▶ admission ──▶ partitions ──────┘
 //! ```
 //!
-//! The other modules are components. Each keeps its own state private and borrows the [`Core`].
+//! The folders group the components by job. Each component keeps its state private and borrows the [`Core`].
 
-mod admission;
-mod audit;
-mod authorizer;
-pub mod blocked_clients;
-mod busy_keys;
-mod client_eviction;
-mod cluster_wait;
-mod command_feeds;
-mod compaction;
-mod comparison;
-mod compound;
-mod compression;
-mod consistency;
+mod checks;
+pub mod cluster;
 mod core;
-mod cross_protocol;
-mod database_limits;
-mod databases;
-pub mod dispatch;
-pub mod eviction;
-mod expiry;
-pub mod forwarded;
-mod journal_writer;
 mod keyspace;
 pub mod loader;
-mod memory_checks;
-pub mod migrate_command;
-mod own_writes;
-mod prefetch;
-mod replay;
-pub mod replica_stream;
-mod reply_overflow;
+pub mod memory;
+pub mod replication;
 mod report;
-mod request_flags;
-mod requests;
-mod restore;
-mod role;
-pub mod role_notice;
-pub mod round;
-mod routing;
-mod script_journal;
+pub mod requests;
 pub mod search;
-mod settings;
-mod site;
-pub mod slot_transfer;
 pub mod snapshot;
-pub mod stray_keys;
 mod tick;
-pub mod tier;
-mod timing;
-mod training;
-mod victim_pool;
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+pub use self::requests::batch::{Progress, Requests, Stop};
 use almandine_catalog::CommandId;
 use almandine_catalog::events::Class;
 use almandine_datatypes::Origin;
 use almandine_resources::moment::Moment;
-pub use requests::{Progress, Requests, Stop};
 
-use self::blocked_clients::BlockedClients;
-use self::blocked_clients::set_awaited_offset;
-use self::consistency::refresh_consistency;
+use self::checks::consistency::refresh_consistency;
+pub use self::checks::own_writes::Writer;
+use self::checks::{admission, cross_protocol, routing};
+use self::cluster::{cluster_wait, databases, settings, slot_transfer, stray_keys};
 pub use self::core::Core;
 use self::core::{Caller, Phase};
-pub use self::journal_writer::Journalled;
 pub use self::keyspace::Keyspace;
-pub use self::own_writes::Writer;
-use self::prefetch::Prefetcher;
+use self::memory::{client_eviction, compaction, database_limits, eviction, expiry};
+pub use self::replication::journal_writer::Journalled;
+use self::replication::{replica_stream, site};
+use self::requests::blocked_clients::BlockedClients;
+use self::requests::blocked_clients::set_awaited_offset;
+use self::requests::prefetch::Prefetcher;
+use self::requests::{forwarded, round};
 use crate::node::Node;
 use crate::node::role_state::RoleState;
 use crate::registries::pubsub::Subscriptions;

@@ -4,10 +4,11 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::blocked_clients::finish_wait;
-use super::eviction::{cannot_evict, is_out_of_memory};
-use super::script_journal::journal_scripts;
-use super::{Core, Engine, compression};
+use super::memory::compression;
+use super::memory::eviction::{cannot_evict, is_out_of_memory};
+use super::replication::script_journal::journal_scripts;
+use super::requests::blocked_clients::finish_wait;
+use super::{Core, Engine};
 use crate::node::effects::{Effect, PersistenceRequest};
 use crate::process::scheduler::{Priority, Work};
 
@@ -49,7 +50,7 @@ impl Engine {
         self.stray_keys.tick(&self.core);
         journal_scripts(&mut self.core);
         store_sample_times(&mut self.core);
-        super::forwarded::tick(&mut self.core);
+        super::requests::forwarded::tick(&mut self.core);
         for client in self
             .core
             .registries
@@ -69,7 +70,7 @@ impl Engine {
         // Client and replica buffers can grow without any write.
         self.eviction.check_maxmemory(&mut self.core);
         self.publish_limits();
-        super::tier::spilling::tick(&mut self.core);
+        super::memory::tier::spilling::tick(&mut self.core);
         self.client_eviction.evict_clients(&mut self.core);
         if self.core.registries.blocked.acknowledgement_count() > 0 {
             self.core.serve_acknowledged();

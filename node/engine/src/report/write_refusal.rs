@@ -1,4 +1,4 @@
-//! Tells any thread why a write would fail now, from the same conditions as the table in `execution/admission.rs`.
+//! Tells any thread why a write would fail now, from the same conditions as the table in `execution/checks/admission.rs`.
 
 use std::sync::atomic::Ordering::Relaxed;
 

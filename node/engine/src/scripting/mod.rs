@@ -7,7 +7,7 @@
 //!   flags.rs       shebang lines and script flags
 //!   vm.rs          the Lua VMs, created on first use
 //! ```
-//! `execution/compound/` decides which commands a script may call and how it yields to other clients.
+//! `execution/requests/compound/` decides which commands a script may call and how it yields to other clients.
 
 pub mod flags;
 pub mod functions;

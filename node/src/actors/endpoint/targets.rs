@@ -11,7 +11,7 @@ use almandine_cluster::site::PeerShard;
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::topology::{ExternalPrimary, Site, SwitchStage, Topology};
 use almandine_engine::cluster::ClusterView;
-use almandine_engine::execution::forwarded;
+use almandine_engine::execution::requests::forwarded;
 use almandine_forwarding::wire;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

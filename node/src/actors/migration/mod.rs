@@ -27,7 +27,7 @@ use actix::{Actor, Addr, Context, Handler, Message};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{Attempt, Change, MigrationChange, MigrationPhase};
 use almandine_engine::cluster::ClusterView;
-use almandine_engine::execution::slot_transfer::{TransferError, TransferStep};
+use almandine_engine::execution::cluster::slot_transfer::{TransferError, TransferStep};
 use almandine_engine::node::Node;
 use almandine_resources::moment::now_ms;
 use tokio::sync::watch;

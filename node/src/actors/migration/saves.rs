@@ -12,7 +12,7 @@ use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::Attempt;
 use almandine_cluster::view::Verdict;
 use almandine_engine::cluster::ClusterView;
-use almandine_engine::execution::slot_transfer::TransferError;
+use almandine_engine::execution::cluster::slot_transfer::TransferError;
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::{Effect, PersistenceRequest};
 use tokio::task::JoinSet;

@@ -4,7 +4,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use almandine_cluster::topology::{Attempt, MigrationChange};
-use almandine_engine::execution::slot_transfer::TransferError;
+use almandine_engine::execution::cluster::slot_transfer::TransferError;
 use tokio::time::{sleep, timeout};
 
 use super::source_machine::{Effect, Event, Source, link_error};

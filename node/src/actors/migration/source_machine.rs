@@ -12,7 +12,9 @@ use std::time::{Duration, Instant};
 
 use almandine_cluster::planted::Bug;
 use almandine_cluster::topology::{Attempt, Confirmed, MigrationChange};
-use almandine_engine::execution::slot_transfer::{Checkpoint, Chunk, ExportStage, TransferError};
+use almandine_engine::execution::cluster::slot_transfer::{
+    Checkpoint, Chunk, ExportStage, TransferError,
+};
 
 use super::wire::{Message, unexpected};
 

@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use almandine_cluster::id::MigrationId;
 use almandine_engine::cluster::ClusterView;
-use almandine_engine::execution::slot_transfer::{Chunk, TransferError};
+use almandine_engine::execution::cluster::slot_transfer::{Chunk, TransferError};
 use almandine_engine::node::Node;
 use almandine_journal::quarantine::{DivergentRange, FileFormat, PendingFile, Quarantine};
 use almandine_resources::moment::now_ms;

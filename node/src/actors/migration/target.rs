@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::Attempt;
-use almandine_engine::execution::slot_transfer::{Checkpoint, TransferError};
+use almandine_engine::execution::cluster::slot_transfer::{Checkpoint, TransferError};
 use tokio::time::timeout;
 
 use super::saves::{self, ShardSave};

@@ -10,7 +10,7 @@
 use std::mem::replace;
 
 use almandine_cluster::topology::Confirmed;
-use almandine_engine::execution::slot_transfer::{Checkpoint, TransferError};
+use almandine_engine::execution::cluster::slot_transfer::{Checkpoint, TransferError};
 use almandine_protocol::{Batch, Limits, Parser};
 
 use super::wire::Message;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use almandine_cluster::id::MigrationId;
 use almandine_cluster::topology::{Attempt, Confirmed};
-use almandine_engine::execution::slot_transfer::{Checkpoint, Chunk, ExportStage};
+use almandine_engine::execution::cluster::slot_transfer::{Checkpoint, Chunk, ExportStage};
 
 use super::source_machine::{Effect, Event, Source};
 use super::target_machine::{Effect as TargetEffect, Event as TargetEvent, Target};

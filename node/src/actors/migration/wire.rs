@@ -21,7 +21,7 @@ use std::io;
 
 use almandine_cluster::id::MigrationId;
 use almandine_cluster::topology::{Attempt, Confirmed};
-use almandine_engine::execution::slot_transfer::Checkpoint;
+use almandine_engine::execution::cluster::slot_transfer::Checkpoint;
 
 use crate::actors::bus::channel::Channel;
 

@@ -10,7 +10,7 @@ use almandine_cluster::planted::Bug;
 use almandine_engine::clients::session::Session;
 use almandine_engine::clients::{AfterDelivery, Mailbox, Payload};
 use almandine_engine::execution::Requests;
-use almandine_engine::execution::forwarded::Step;
+use almandine_engine::execution::requests::forwarded::Step;
 use almandine_engine::node::Node;
 use almandine_engine::stats::bump;
 use almandine_forwarding::wire::{

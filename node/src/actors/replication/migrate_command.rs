@@ -7,7 +7,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use almandine_engine::execution::migrate_command::MigrationResult;
+use almandine_engine::execution::cluster::migrate_command::MigrationResult;
 use almandine_engine::node::effects::Migrate;
 use almandine_protocol::Value;
 use tokio::net::TcpStream;

@@ -2,7 +2,7 @@
 
 use actix::{Context, Handler};
 use almandine_engine::clients::session::TrackingMode;
-use almandine_engine::execution::round::{RoundBatch, RoundOutcome};
+use almandine_engine::execution::requests::round::{RoundBatch, RoundOutcome};
 use almandine_engine::execution::{Requests, Stop};
 use almandine_journal::journal::WriteBarrier;
 use almandine_resources::moment::Moment;

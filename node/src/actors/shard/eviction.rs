@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use actix::{Context, Handler, Message, Recipient};
 use almandine_catalog::params::Params;
-use almandine_engine::execution::eviction::EvictionProgress;
+use almandine_engine::execution::memory::eviction::EvictionProgress;
 use almandine_resources::memory;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use almandine_engine::clients::session::Session;
-use almandine_engine::execution::forwarded::Step;
+use almandine_engine::execution::requests::forwarded::Step;
 use almandine_engine::execution::{Engine, Journalled, Progress, Requests};
 use almandine_engine::node::Node;
 use almandine_engine::registries::Delivery;

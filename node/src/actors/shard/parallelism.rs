@@ -7,7 +7,7 @@ use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 use std::time::Duration;
 
-use almandine_engine::execution::round::Task;
+use almandine_engine::execution::requests::round::Task;
 use almandine_engine::node::Node;
 use rayon_core::{ThreadPool, ThreadPoolBuilder};
 use tracing::warn;

@@ -7,7 +7,7 @@ use actix::{AsyncContext, Context, Handler};
 use almandine_cluster::id::{ClusterId, ShardId};
 use almandine_engine::clients::pause::Purpose;
 use almandine_engine::execution::Engine;
-use almandine_engine::execution::replica_stream::Refill;
+use almandine_engine::execution::replication::replica_stream::Refill;
 use almandine_engine::node::role::RoleMessage;
 use almandine_resources::moment::Moment;
 

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use actix::{Context, Handler, Message};
 use almandine_cluster::id::MigrationId;
 use almandine_cluster::topology::{Attempt, Confirmed};
-use almandine_engine::execution::slot_transfer::{Checkpoint, Chunk, ExportStage, TransferStep};
+use almandine_engine::execution::cluster::slot_transfer::{
+    Checkpoint, Chunk, ExportStage, TransferStep,
+};
 use almandine_engine::execution::{Engine, Requests};
 use almandine_engine::process::scheduler::{Priority, Work};
 use almandine_protocol::Batch;

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use actix::{AsyncContext, Context, Handler};
 use almandine_engine::execution::Core;
-use almandine_engine::execution::eviction::snapshot_buffer_limit;
+use almandine_engine::execution::memory::eviction::snapshot_buffer_limit;
 use almandine_engine::execution::snapshot::{Purpose, Slice};
 use almandine_engine::process::scheduler::{Priority, Work};
 use almandine_resources::buffers::{Account, MemoryCharge};

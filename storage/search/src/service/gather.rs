@@ -7,7 +7,7 @@ use almandine_protocol::Reply;
 use super::job::Job;
 use super::part::{Part, Question};
 use super::task::GRACE;
-use super::{Operation, fusion, reply};
+use super::{fusion, reply};
 use crate::error::{Error, Result};
 use crate::matching::{Detail, Ranking, Statistics};
 use crate::memory::Held;

@@ -220,10 +220,6 @@ pub(super) const RESTORE_ASKING: Command = Command {
 
 #[cfg(test)]
 mod tests {
-    use almandine_datatypes::Origin;
-
-    use super::rdb;
-    use crate::cluster::testing::{cluster_view, node};
     use crate::commands::testing::Fixture;
 
     /// `10`, as Redis 7.0 and Redis 8.2 dump it.

@@ -1,6 +1,6 @@
 //! CLUSTER SETTINGS: users, roles, function libraries and parameters that are stored in the Raft log.
 //!
-//! A handler only proposes. `execution/settings/` applies the committed entry, in the same way on every node.
+//! A handler only proposes. `execution/cluster/settings/` applies the committed entry, in the same way on every node.
 
 pub(crate) mod accounts;
 pub(crate) mod acl_file;

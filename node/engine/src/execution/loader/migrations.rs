@@ -25,7 +25,7 @@ use tracing::warn;
 use super::Access;
 use crate::commands::table;
 use crate::execution::Core;
-use crate::execution::replay::ReplayError;
+use crate::execution::replication::replay::ReplayError;
 
 /// Further keys are only in the file.
 const NAMED_KEYS_MAX: usize = 1000;

@@ -298,7 +298,7 @@ impl Loader {
         while started.elapsed() < budget {
             // The keys of a snapshot are compressed one by one.
             let is_in_snapshot = matches!(self.current, Some((_, Contents::Snapshot(_))));
-            if !is_in_snapshot && super::compression::catch_up_loading(&mut engine.core) {
+            if !is_in_snapshot && super::memory::compression::catch_up_loading(&mut engine.core) {
                 continue;
             }
             for _ in 0..UNITS_PER_CLOCK_CHECK {

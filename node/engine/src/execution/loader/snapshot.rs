@@ -108,7 +108,7 @@ impl Loader {
         self.session.db = import.stream_db.min(engine.core.keyspace.dbs.count() - 1);
         let offset = reader.offset();
         let (rest, source) = reader.into_rest();
-        crate::execution::compression::publish_saving(&engine.core);
+        crate::execution::memory::compression::publish_saving(&engine.core);
         let dataset = engine.core.node.dataset_size(self.empty_memory);
         self.snapshot_sizes = (self.keys.1 == 0).then_some((offset, dataset));
         if self.manifest.is_some() {

@@ -6,7 +6,7 @@ use almandine_cluster::view::State;
 use tracing::warn;
 
 use crate::execution::Core;
-use crate::execution::own_writes::Writer;
+use crate::execution::checks::own_writes::Writer;
 
 const PROPOSAL_INTERVAL_MS: u64 = 1000;
 const WARNING_INTERVAL_MS: u64 = 60_000;

@@ -14,10 +14,10 @@ use almandine_storage::keyspace::tier::Spill;
 use futures_channel::oneshot;
 use tracing::{info, warn};
 
-use super::blocked_clients::fail_blocked;
+use super::checks::own_writes::Writer;
 use super::core::Caller;
-use super::eviction::{cannot_evict, counted_memory};
-use super::own_writes::Writer;
+use super::memory::eviction::{cannot_evict, counted_memory};
+use super::requests::blocked_clients::fail_blocked;
 use super::{Core, Engine};
 use crate::clients::session::Session;
 use crate::cluster::search::Answer;
@@ -225,7 +225,7 @@ impl Engine {
     /// Checks what admission checks for a write. Returns `false` if it must wait.
     fn may_delete_documents(&mut self) -> Result<bool, CommandError> {
         let (core, request, session) = (&mut self.core, drop_request(b""), Session::internal());
-        super::admission::check_writable(core, &DROPINDEX, request.args(), &session)?;
+        super::checks::admission::check_writable(core, &DROPINDEX, request.args(), &session)?;
         core.node
             .write_error()
             .map_or(Ok(()), |reason| Err(CommandError::text(reason)))?;

@@ -22,8 +22,8 @@ use almandine_storage::keyspace::tier::Unreadable;
 use almandine_storage::{Databases, KeyEncoder};
 
 use self::output::Output;
-use super::eviction::snapshot_buffer_limit;
-use super::tier::spilling;
+use super::memory::eviction::snapshot_buffer_limit;
+use super::memory::tier::spilling;
 use super::{Core, Engine};
 
 /// Bytes visited between clock reads.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use almandine_cluster::driver::DataRole;
 use almandine_cluster::topology::Topology;
 use almandine_engine::cluster::Demotion;
-use almandine_engine::execution::role_notice::RoleNotice;
+use almandine_engine::execution::cluster::role_notice::RoleNotice;
 use almandine_resources::moment::now_ms;
 
 use super::ClusterDriver;

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use almandine_cluster::dataset::Source;
 use almandine_cluster::planted::Bug;
 use almandine_cluster::topology::AckMode;
-use almandine_engine::execution::replica_stream::FullResync;
+use almandine_engine::execution::replication::replica_stream::FullResync;
 use almandine_engine::node::Node;
 use almandine_journal::journal::History;
 use almandine_journal::replication::{LinkState, RdbFraming};

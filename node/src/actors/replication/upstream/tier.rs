@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use almandine_engine::execution::Requests;
-use almandine_engine::execution::eviction::EvictionProgress;
+use almandine_engine::execution::memory::eviction::EvictionProgress;
 use almandine_resources::moment::Moment;
 
 use super::{Link, LinkError};

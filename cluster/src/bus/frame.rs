@@ -9,8 +9,9 @@ use std::net::{IpAddr, SocketAddr};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
+use super::migrations::SentBody;
 use crate::adoption::AdoptedConfig;
-use crate::encoding::{DecodeError, bytes, decode, encode};
+use crate::encoding::{DecodeError, decode, encode};
 use crate::failover;
 use crate::id::{ClusterId, NodeId};
 use crate::location::Location;
@@ -30,10 +31,11 @@ pub struct Frame {
     pub cluster: ClusterId,
     pub generation: Generation,
     pub from: NodeId,
+    #[serde(with = "SentBody")]
     pub body: Body,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Body {
     /// The CLUSTER MEET handshake, which determines the side that joins.
     Hello(Hello),
@@ -50,12 +52,10 @@ pub enum Body {
     },
     /// The sender has left or joined another cluster. A cluster that admitted it by request `join_seq` or an earlier one
     /// must remove it.
-    #[serde(rename = "Elsewhere")]
     JoinWithdrawn {
         join_seq: u64,
     },
     /// The sender has had no Raft leader for a while and checks whether it is still a member.
-    #[serde(rename = "Lost")]
     MembershipQuery {
         raft_id: RaftId,
     },
@@ -64,32 +64,26 @@ pub enum Body {
         raft_id: RaftId,
     },
     /// The sender's generation is newer than the receiver's, or the receiver has not joined it yet.
-    #[serde(rename = "Call")]
     Rejoin,
     /// The receiver is not a member of the newer generation that it tried to join. `join_seq` identifies its request.
-    #[serde(rename = "Dismissed")]
     RejoinRejected {
         join_seq: u64,
     },
     /// A proposal forwarded to the Raft leader.
-    #[serde(rename = "Ask")]
     Propose(Request),
     /// A protobuf-encoded Raft message.
-    Raft(#[serde(with = "bytes")] Vec<u8>),
+    Raft(Vec<u8>),
     /// Handled by [`crate::failover`].
     Failover(Box<failover::Message>),
     /// Bus addresses of connected peers that differ from those in the topology.
     Moved(Vec<(NodeId, SocketAddr)>),
     /// The sender's `nodes.conf` from the Redis cluster that is being converted to Almandine.
-    #[serde(rename = "Legacy")]
     Adoption(Box<AdoptedConfig>),
     /// The sender's Sentinel port, sent only if it has one.
     SentinelPort(u16),
     /// SENTINEL FAILOVER, forwarded to the group's primary.
-    #[serde(rename = "Switch")]
     SentinelFailover,
     /// A step of the FAILOVER handshake in a replication group.
-    #[serde(rename = "Succeed")]
     Switchover {
         offer: u64,
         step: SwitchoverStep,
@@ -118,7 +112,7 @@ pub enum Body {
     /// The sender does not join through the receiver, because it has keys and would lose these slots.
     SlotsKept(SlotSet),
     /// The sender's region and zone.
-    Location(#[serde(with = "crate::named_fields")] Location),
+    Location(Location),
 }
 
 /// The messages by which one cluster moves into another.

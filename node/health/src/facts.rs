@@ -117,8 +117,7 @@ impl Facts {
     /// Returns the report of the node that has the most recent Raft state.
     pub(super) fn reference(&self) -> Option<&NodeHealth> {
         let reporters = self.nodes.iter();
-        let reporters =
-            reporters.filter(|it| it.report.state != State::Unknown && !it.report.is_partial);
+        let reporters = reporters.filter(|it| it.report.state != State::Unknown);
         let best = reporters.min_by_key(|it| (it.is_absent(), it.vote != Some(Vote::Leader)))?;
         Some(&best.report)
     }

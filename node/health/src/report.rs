@@ -44,9 +44,6 @@ pub struct NodeHealth {
     /// The seeds that a new group waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing_seeds: Option<String>,
-    /// Set by a reader that has completed the report of an earlier release. It lacks the facts of the whole deployment.
-    #[serde(skip)]
-    pub is_partial: bool,
 }
 
 /// Whether a node can do the job of its role.

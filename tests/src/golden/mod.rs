@@ -26,7 +26,7 @@
 //!   migration-4.hex               the migration messages, one per line
 //!   *.msgpack, endpoint-11        the messages, records and log entries that a version has added
 //!   capabilities.msgpack          the reply to a rehearsal
-//!   console-17                    a node's report
+//!   search-16, console-*          a log entry of search, and a node's report
 //!   backup-1, backup-2, backup-3  backups of two shards; the last has one database
 //!   recording-1                   a recording with a failover
 //!   compressed                    a snapshot of Valkey 9.1, compressed by `lz4` and `zstd`, with the headers of Valkey 9.2

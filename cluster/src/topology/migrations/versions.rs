@@ -66,20 +66,11 @@ impl Topology {
 }
 
 impl SettingsUpdate {
-    /// Marks an update that has an index in a language of cluster version 16, or with SVS-VAMANA.
-    pub fn require_search_languages(&mut self) {
-        self.add_mark(LANGUAGES_MARK);
-    }
-
     /// Raises the limits on the size of the settings, for this update and all later ones.
     pub fn extend_settings(&mut self) {
-        self.add_mark(SEARCH_MARK);
-    }
-
-    fn add_mark(&mut self, name: &[u8]) {
-        let value = SettingValue::Defined(Vec::new());
+        let mark = SettingKind::Extension.key(SEARCH_MARK);
         self.entries
-            .insert(SettingKind::Extension.key(name), Some(value));
+            .insert(mark, Some(SettingValue::Defined(Vec::new())));
     }
 }
 

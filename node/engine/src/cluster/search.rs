@@ -185,6 +185,36 @@ mod tests {
     }
 
     #[test]
+    fn the_log_entries_of_languages_and_vamana_are_stable() {
+        let mut encoded = String::new();
+        for (line, is_marked) in [
+            ("FT.CREATE i LANGUAGE russian SCHEMA t TEXT", false),
+            ("FT.CREATE i LANGUAGE hindi SCHEMA t TEXT", true),
+            (
+                "FT.CREATE i SCHEMA v VECTOR SVS-VAMANA 6 TYPE INT8 DIM 1 DISTANCE_METRIC L2",
+                true,
+            ),
+        ] {
+            let (mut catalog, known) = (Catalog::default(), Catalog::default());
+            let command = Vec::from_iter(line.split(' ').map(Vec::from));
+            catalog.apply(&command, Source::Client).unwrap();
+            let mut update = update_for(&catalog, &known, &Settings::default());
+            if is_marked {
+                let mark = SettingKind::Extension.key(b"languages");
+                update
+                    .entries
+                    .insert(mark, Some(SettingValue::Defined(Vec::new())));
+            }
+            let change = Change::Settings(update);
+            encoded += &format!("{}\n", rmp_serde::to_vec(&change).unwrap().escape_ascii());
+        }
+        assert_eq!(
+            encoded,
+            include_str!("../../../../tests/data/golden/search-16/entry.txt")
+        );
+    }
+
+    #[test]
     fn the_log_entry_and_the_requests_of_cluster_version_7_are_stable() {
         let mut catalog = Catalog::default();
         for line in ["FT.CREATE i SCHEMA t TEXT", "FT.ALIASADD a i"] {

@@ -58,7 +58,6 @@ pub(super) fn collect(shared: Shared<'_>, report: &NodeReport) -> NodeHealth {
         wanted_replicas: view.and_then(|it| wanted_replicas(shared, it)),
         wanted_nodes: view.and_then(|it| wanted_nodes(shared, it)),
         missing_seeds: (!seeds.is_empty()).then(|| seeds.join("; ")),
-        is_partial: false,
     }
 }
 

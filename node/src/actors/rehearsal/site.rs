@@ -40,7 +40,6 @@ pub(super) struct SiteOutcome {
 /// What the primary of the counterpart has reported.
 #[derive(Default)]
 pub(super) struct Answer {
-    /// `None` from an earlier release.
     pub(super) capabilities: Option<Capabilities>,
     pub(super) fence_obstacle: Option<String>,
 }

@@ -9,7 +9,6 @@ use std::net::{IpAddr, SocketAddr};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-use super::migrations::SentBody;
 use crate::adoption::AdoptedConfig;
 use crate::encoding::{DecodeError, decode, encode};
 use crate::failover;
@@ -31,7 +30,6 @@ pub struct Frame {
     pub cluster: ClusterId,
     pub generation: Generation,
     pub from: NodeId,
-    #[serde(with = "SentBody")]
     pub body: Body,
 }
 

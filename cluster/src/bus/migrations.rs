@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::frame::{Body, Hello, Merge, SwitchoverStep};
 use crate::adoption::AdoptedConfig;
@@ -19,7 +19,7 @@ use crate::topology::{RaftId, SettingsDigest};
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "Body")]
 #[rustfmt::skip]
-pub(super) enum SentBody {
+enum SentBody {
     Hello(Hello),
     Join { applicant: JoinRequest, target_generation: Option<Generation> },
     Accepted { raft_id: RaftId, join_seq: u64 },
@@ -52,4 +52,16 @@ pub(super) enum SentBody {
     SlotsTaken { join_seq: u64, slots: SlotSet },
     SlotsKept(SlotSet),
     Location(#[serde(with = "crate::named_fields")] Location),
+}
+
+impl Serialize for Body {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        SentBody::serialize(self, out)
+    }
+}
+
+impl<'de> Deserialize<'de> for Body {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Body, D::Error> {
+        SentBody::deserialize(input)
+    }
 }

@@ -28,6 +28,7 @@ pub(super) struct Managed {
     pub(super) databases: Databases,
     pub(super) lease_limit_ms: Option<u64>,
     pub(super) member_keys: BTreeMap<NodeId, MemberKey>,
+    pub(super) defines_search_indexes: bool,
 }
 
 impl Managed {
@@ -48,6 +49,24 @@ impl Topology {
     pub(crate) fn raise_version(&mut self, version: ClusterVersion) {
         debug_assert!(version.has_log_entries(), "version {version}");
         self.managed.version = self.managed.version.max(version);
+        self.managed.defines_search_indexes |= version.may_define_search_indexes();
+    }
+
+    /// Whether the settings define the search indexes, rather than the files of each node. They do from the first index
+    /// on, at the latest.
+    pub fn defines_search_indexes(&self) -> bool {
+        self.managed.defines_search_indexes
+    }
+
+    /// Whether there is more than members, roles and slot owners, such as a setting or an atomic slot migration. Members
+    /// register their keys unasked, so those do not count.
+    pub fn is_managed(&self) -> bool {
+        let unmanaged = Managed {
+            version: self.managed.version,
+            member_keys: self.managed.member_keys.clone(),
+            ..Managed::default()
+        };
+        self.managed != unmanaged
     }
 
     /// Returns the length of the longest lease that a voter may grant, if a deployment with regions has recorded one.
@@ -78,9 +97,8 @@ impl Topology {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::failover::tests::plan::{node, shard};
-    use crate::id::ClusterId;
-    use crate::topology::{Address, Admission, Change, Kind};
+    use crate::topology::Change;
+    use crate::topology::tests::golden_node;
 
     #[test]
     fn the_bounds_of_the_lease_limit_are_those_of_a_lease() {
@@ -90,19 +108,7 @@ mod tests {
 
     #[test]
     fn the_lease_limit_only_grows_and_keeps_its_bytes_of_cluster_version_18() {
-        let admission = Admission {
-            node: node(0),
-            join_seq: 0,
-            kind: Kind::Data,
-            address: Address {
-                ip: None,
-                port: 7000,
-                bus_port: 17000,
-                hostname: String::new(),
-                tls_port: 0,
-            },
-        };
-        let mut topology = Topology::single_node(ClusterId::new([9; 20]), shard(0), admission);
+        let mut topology = golden_node();
         let changes = [1500, 1000].map(|limit_ms| Change::RaiseLeaseLimit { limit_ms });
         for change in &changes {
             topology.apply(change).unwrap();

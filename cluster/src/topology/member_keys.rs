@@ -32,23 +32,9 @@ impl Topology {
 mod tests {
     use super::*;
     use crate::failover::tests::plan::{node, shard};
-    use crate::id::ClusterId;
-    use crate::topology::{Address, Admission, Change, Kind};
-
-    fn admission(number: u8) -> Admission {
-        Admission {
-            node: node(number.into()),
-            join_seq: 0,
-            kind: Kind::Data,
-            address: Address {
-                ip: None,
-                port: 7000,
-                bus_port: 17000,
-                hostname: String::new(),
-                tls_port: 0,
-            },
-        }
-    }
+    use crate::topology::tests::{admission, golden_node};
+    use crate::topology::{Change, Kind};
+    use crate::version::ClusterVersion;
 
     fn register(topology: &mut Topology, number: u8) -> Change {
         let change = Change::SetMemberKey {
@@ -60,14 +46,10 @@ mod tests {
         change
     }
 
-    fn single_node() -> Topology {
-        Topology::single_node(ClusterId::new([9; 20]), shard(0), admission(0))
-    }
-
     #[test]
     fn a_removed_member_has_no_key() {
-        let mut topology = single_node();
-        topology.admit(shard(1), admission(1));
+        let mut topology = golden_node();
+        topology.admit(shard(1), admission(2, Kind::Data));
         register(&mut topology, 1);
         assert_eq!(topology.member_keys()[&node(1)], MemberKey([1; 32]));
         topology.remove_member(node(1)).unwrap();
@@ -77,8 +59,22 @@ mod tests {
     }
 
     #[test]
+    fn keys_neither_make_a_topology_managed_nor_replace_the_indexes_of_its_files() {
+        let mut topology = golden_node();
+        register(&mut topology, 0);
+        assert!(!topology.is_managed() && !topology.defines_search_indexes());
+        let golden = include_bytes!("../../../tests/data/golden/keys-without-search-19.msgpack");
+        assert_eq!(rmp_serde::to_vec(&topology).unwrap(), golden);
+        assert_eq!(rmp_serde::from_slice(golden).ok().as_ref(), Some(&topology));
+
+        topology.raise_version(ClusterVersion(7));
+        assert!(topology.defines_search_indexes());
+    }
+
+    #[test]
     fn keys_keep_their_bytes_of_cluster_version_19() {
-        let mut topology = single_node();
+        let mut topology = golden_node();
+        topology.raise_version(ClusterVersion(7));
         let stored = (register(&mut topology, 0), topology);
         let golden = include_bytes!("../../../tests/data/golden/member-keys-19.msgpack");
         assert_eq!(rmp_serde::to_vec(&stored).unwrap(), golden);

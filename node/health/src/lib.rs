@@ -6,6 +6,9 @@
 //!                              ├──▶ Facts ─────────┼──▶ Tolerance: the failures that the deployment survives
 //!   the list of members ───────┘                   └──▶ Fitness: whether a replica can take over
 //! ```
+//!
+//! Architecture invariant: `health` only computes. It uses no clock, file, socket or actor, so every tool and every node
+//! reaches the same verdict from the same reports.
 
 mod assessment;
 pub mod defect;

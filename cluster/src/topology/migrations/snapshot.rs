@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::versions::SEARCH;
 use crate::encoding::{DecodeError, decode, encode};
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::topology::{
@@ -39,8 +40,11 @@ pub(in crate::topology) struct StoredTopology {
     databases: Option<Databases>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     lease_limit_ms: Option<Option<u64>>,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    member_keys: BTreeMap<NodeId, MemberKey>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    member_keys: Option<BTreeMap<NodeId, MemberKey>>,
+    /// Set if the log defines no search indexes, although its version would imply that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    lacks_search: bool,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -57,7 +61,9 @@ struct StoredManaged {
 impl From<Topology> for StoredTopology {
     fn from(topology: Topology) -> StoredTopology {
         let managed = topology.managed;
-        let has_lease_limit = managed.lease_limit_ms.is_some() || !managed.member_keys.is_empty();
+        let lacks_search = managed.version >= SEARCH && !managed.defines_search_indexes;
+        let has_keys = !managed.member_keys.is_empty() || lacks_search;
+        let has_lease_limit = managed.lease_limit_ms.is_some() || has_keys;
         let has_databases = managed.databases != Databases::default() || has_lease_limit;
         let has_site = managed.site.is_some() || has_databases;
         let has_managed = managed != Managed::default();
@@ -81,7 +87,8 @@ impl From<Topology> for StoredTopology {
             site: has_site.then_some(managed.site),
             databases: has_databases.then_some(managed.databases),
             lease_limit_ms: has_lease_limit.then_some(managed.lease_limit_ms),
-            member_keys: managed.member_keys,
+            member_keys: has_keys.then_some(managed.member_keys),
+            lacks_search,
         }
     }
 }
@@ -113,7 +120,8 @@ impl TryFrom<StoredTopology> for Topology {
                 site: stored.site.flatten(),
                 databases,
                 lease_limit_ms: None,
-                member_keys: stored.member_keys,
+                member_keys: stored.member_keys.unwrap_or_default(),
+                defines_search_indexes: managed.version >= SEARCH && !stored.lacks_search,
             },
         };
         if let Some(limit_ms) = stored.lease_limit_ms.flatten() {

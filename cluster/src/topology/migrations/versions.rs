@@ -3,12 +3,11 @@
 
 use crate::topology::{
     Change, DatabaseChange, SettingKey, SettingKind, SettingValue, Settings, SettingsUpdate,
-    Topology,
 };
 use crate::version::{ClusterVersion, Feature};
 
 const MANAGED: ClusterVersion = ClusterVersion(2);
-const SEARCH: ClusterVersion = ClusterVersion(7);
+pub(super) const SEARCH: ClusterVersion = ClusterVersion(7);
 
 /// The names of the settings of [`SettingKind::Extension`]. They kept out the releases that would have refused an update
 /// for its size, or could not have loaded its search indexes.
@@ -45,23 +44,15 @@ fn setting_version(key: &SettingKey) -> ClusterVersion {
 }
 
 impl ClusterVersion {
+    /// Release 0.10.0 takes every entry from version 7 on as the point from which the log defines the search indexes.
+    /// A later entry must not, or a cluster would drop the indexes in the files that it was started from.
+    pub(in crate::topology) fn may_define_search_indexes(self) -> bool {
+        (SEARCH..=ClusterVersion(18)).contains(&self)
+    }
+
     /// Whether a log entry can have this version.
     pub(crate) fn has_log_entries(self) -> bool {
         matches!(self.0, 1 | 2 | 6 | 7 | 9 | 13 | 15 | 16 | 18 | 19)
-    }
-}
-
-impl Topology {
-    /// Whether the log has had an entry for more than members, roles and slot owners, such as a setting or an atomic
-    /// slot migration.
-    pub fn is_managed(&self) -> bool {
-        self.version() >= MANAGED
-    }
-
-    /// Whether the settings define the search indexes, rather than the files of each node. They do from the first index
-    /// on, at the latest.
-    pub fn defines_search_indexes(&self) -> bool {
-        self.version() >= SEARCH
     }
 }
 

@@ -8,6 +8,7 @@ mod slots;
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::*;
+use crate::failover::tests::plan;
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::slot::{Slot, SlotSet};
 
@@ -28,7 +29,7 @@ fn slots(ranges: &[(u16, u16)]) -> SlotSet {
     all.map(slot).collect()
 }
 
-fn admission(number: u8, kind: Kind) -> Admission {
+pub(super) fn admission(number: u8, kind: Kind) -> Admission {
     Admission {
         node: node(number),
         join_seq: 1,
@@ -41,6 +42,23 @@ fn admission(number: u8, kind: Kind) -> Admission {
             tls_port: 0,
         },
     }
+}
+
+/// The topology of the golden files: node 0 of [`plan`], alone.
+pub(super) fn golden_node() -> Topology {
+    let founder = Admission {
+        node: plan::node(0),
+        join_seq: 0,
+        kind: Kind::Data,
+        address: Address {
+            ip: None,
+            port: 7000,
+            bus_port: 17000,
+            hostname: String::new(),
+            tls_port: 0,
+        },
+    };
+    Topology::single_node(ClusterId::new([9; 20]), plan::shard(0), founder)
 }
 
 /// Nodes 1 to `nodes`, each the primary of the shard with its number.

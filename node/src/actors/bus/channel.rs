@@ -96,7 +96,7 @@ impl Bus {
     /// Opens a channel to a node.
     ///
     /// # Errors
-    /// Fails if the node is unreachable or cannot authenticate, and with `Unsupported` if its release lacks the service.
+    /// Fails if the node is unreachable or cannot authenticate.
     pub async fn dial(&self, service: Service, to: DialOnce) -> io::Result<Channel> {
         let shared = &self.shared;
         let peer = Some(to.peer);

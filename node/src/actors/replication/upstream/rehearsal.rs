@@ -23,7 +23,7 @@ pub(in crate::actors) enum Users {
     Skipped,
 }
 
-/// Returns the member's capabilities, unless it is busy or too old.
+/// Returns the member's capabilities, unless it is busy.
 pub(in crate::actors) async fn rehearse_link(
     (node, handshakes): (&Arc<Node>, &Handshakes),
     view: &ClusterView,
@@ -49,16 +49,9 @@ pub(in crate::actors) async fn rehearse_link(
         };
         match refusal("REPLCONF", &reply) {
             LinkError::NotReady(_) => Ok(None),
-            _ if reply.starts_with(UNKNOWN_OPTION) => {
-                // A server that is in no cluster does not know this option either.
-                let myself = view.myself.to_hex();
-                match connection.replconf("node-id", &myself).await?.as_str() {
-                    "+OK" => Ok(None),
-                    _ => Err(LinkError::Refused(
-                        "a standalone server has this address".to_owned(),
-                    )),
-                }
-            }
+            _ if reply.starts_with(UNKNOWN_OPTION) => Err(LinkError::Refused(
+                "a standalone server has this address".to_owned(),
+            )),
             error => Err(error),
         }
     };

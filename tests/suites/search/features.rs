@@ -174,6 +174,25 @@ fn a_new_cluster_adopts_megabytes_of_definitions_from_a_snapshot() {
 }
 
 #[test]
+fn a_new_cluster_with_a_password_adopts_the_indexes_of_a_snapshot() {
+    let mut node = start_node(&[]);
+    ask(&node, "FT.CREATE kept SCHEMA t TEXT; SAVE");
+    node.restart(&["--cluster-enabled", "yes", "--requirepass", "secret"]);
+    let shows = |line: &str, text: &str| {
+        wait_until(TIMEOUT, || {
+            ask(&node, &format!("AUTH secret; {line}")).contains(text)
+        })
+    };
+    assert!(shows("INFO cluster", "members_with_key:1"));
+    assert_eq!(
+        ask(&node, "AUTH secret; CLUSTER ADDSLOTSRANGE 0 16383"),
+        "OK"
+    );
+    assert!(shows("CLUSTER SETTINGS LIST", "kept"));
+    assert_eq!(ask(&node, "AUTH secret; FT._LIST"), "kept");
+}
+
+#[test]
 fn a_restore_replaces_the_dictionaries_of_a_cluster_or_changes_nothing() {
     let source = start_node(&[]);
     let nodes = plan().start_shards(2, 0);

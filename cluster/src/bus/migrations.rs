@@ -2,11 +2,11 @@
 
 use std::net::SocketAddr;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use super::frame::{Body, Hello, Merge, SwitchoverStep};
 use crate::adoption::AdoptedConfig;
-use crate::encoding::bytes;
+use crate::encoding::encode_as;
 use crate::failover;
 use crate::id::NodeId;
 use crate::location::Location;
@@ -34,7 +34,7 @@ enum SentBody {
     RejoinRejected { join_seq: u64 },
     #[serde(rename = "Ask")]
     Propose(Request),
-    Raft(#[serde(with = "bytes")] Vec<u8>),
+    Raft(#[serde(with = "serde_bytes")] Vec<u8>),
     Failover(Box<failover::Message>),
     Moved(Vec<(NodeId, SocketAddr)>),
     #[serde(rename = "Legacy")]
@@ -54,14 +54,4 @@ enum SentBody {
     Location(#[serde(with = "crate::named_fields")] Location),
 }
 
-impl Serialize for Body {
-    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
-        SentBody::serialize(self, out)
-    }
-}
-
-impl<'de> Deserialize<'de> for Body {
-    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Body, D::Error> {
-        SentBody::deserialize(input)
-    }
-}
+encode_as!(Body, SentBody);

@@ -34,7 +34,7 @@ impl NodeView {
                 leader: machine.leader(),
                 is_current: machine.is_current(),
                 pending_demotions: machine.local().pending_demotions(),
-                pending_lease_limit_ms: machine.local().pending_lease_limit_ms(),
+                pending_lease_limit_ms: machine.local().raft().pending_lease_limit_ms(),
             },
         }
     }

@@ -113,12 +113,8 @@ impl Context<'_> {
         if !data.is_complete {
             return (has_restarted && standings.snapshot().has_lost_tail).then_some(Gap::LostTail);
         }
-        if has_stopped_ahead(
-            primary,
-            data.position.offset,
-            self.local.health().is_harmful,
-            self,
-        ) {
+        let is_harmful = self.local.health().is_harmful;
+        if has_stopped_ahead(primary, data.position.offset, is_harmful, self) {
             return Some(Gap::PrimaryStopped);
         }
         let gap = match self.local.health().follows_clean_stop {

@@ -15,7 +15,7 @@ impl Failover {
         self.pinged_at = now.ms;
         self.detector
             .time_cycle(seq.number, now.ms, &mut self.local);
-        let claim = self.primary.start_cycle(now.ms, &self.local, &self.history);
+        let claim = self.primary.start_cycle(&context!(self, now.ms));
         let (myself, cx) = (self.local.id(), context!(self, now.ms));
         if let Some(granted_ms) = self.voter.on_claim(myself, seq, claim.clone(), &cx) {
             self.primary.record_grant(myself, seq.number, granted_ms);
@@ -51,31 +51,28 @@ impl Failover {
         if from == self.local.id() {
             return;
         }
-        let (local, ms) = (&mut self.local, now.ms);
+        let (cx, ms) = (&mut context!(self, now.ms), now.ms);
         match message {
             Message::Ping(ping) => self.on_ping(from, ping, now),
             Message::Pong(pong) => self.on_pong(from, pong, now),
-            Message::Fence(fence) => self.voter.on_fence(from, fence, ms, local),
+            Message::Fence(fence) => self.voter.on_fence(from, fence, cx),
             Message::Fenced(fenced) => self.leader.on_fenced(from, fenced, ms),
             Message::Unfence(fence) => self.voter.on_unfence(from, fence),
             Message::Status(status) => self.standings.record_status(from, status, ms),
             Message::Standing(standing) => self.standings.record(from, standing, ms),
             Message::WriteQuorum(nodes) => self.leader.set_write_quorum(from, nodes),
-            Message::Retain(revision) => self.primary.on_retention_promised(from, revision, local),
+            Message::Retain(it) => self.primary.on_retention_promised(from, it, cx.local),
             Message::GossipRequest(since) => {
-                self.detector.on_gossip_request(from, since, ms, local)
+                self.detector
+                    .on_gossip_request(from, since, ms, &mut self.local)
             }
-            Message::Gossip(gossip) => self.detector.on_gossip(from, gossip, now, local),
-            Message::MoveHome(it) => self.replica.on_move_home(from, it, &mut context!(self, ms)),
-            Message::StepDown(it) => {
-                self.replica
-                    .accept_step_down(from, it, &mut context!(self, ms))
-            }
+            Message::Gossip(gossip) => self.detector.on_gossip(from, gossip, now, &mut self.local),
+            Message::MoveHome(it) => self.replica.on_move_home(from, it, cx),
+            Message::StepDown(it) => self.replica.accept_step_down(from, it, cx),
             Message::Switchover(it) => {
                 // Each side ignores the messages for the other.
-                self.primary.on_switchover_message(from, it, ms, local);
-                self.replica
-                    .on_switchover_message(from, it, &mut context!(self, ms));
+                self.primary.on_switchover_message(from, it, cx);
+                self.replica.on_switchover_message(from, it, cx);
             }
         }
     }
@@ -91,15 +88,14 @@ impl Failover {
         let seq = ping.report.seq;
         let is_latest = self.detector.record_ping(from, ping.report, now.ms);
         let is_claiming = is_latest && ping.claim.is_some();
-        let granted_ms = if is_latest {
+        let mut granted_ms = None;
+        if is_latest {
             let is_primary = self.local.shard_of_primary(from).is_some();
             self.detector
                 .record_claim(from, is_primary, is_claiming, now.ms);
-            self.voter
-                .on_claim(from, seq, ping.claim, &context!(self, now.ms))
-        } else {
-            None
-        };
+            let cx = &context!(self, now.ms);
+            granted_ms = self.voter.on_claim(from, seq, ping.claim, cx);
+        }
         if is_claiming && self.detector.has_resumed(from) {
             self.standings.record_resumption(from, seq.incarnation);
         }

@@ -238,10 +238,15 @@ impl LocalView {
         }
     }
 
+    /// Returns this node's shard, whether it is the primary or a replica.
+    pub(super) fn member_shard(&self) -> Option<(ShardId, &Shard)> {
+        let id = self.role(self.myself)?.shard()?;
+        Some((id, self.shard(id)?))
+    }
+
     /// Returns this node's shard and that shard's primary.
     pub(super) fn shard_and_primary(&self) -> Option<(ShardId, NodeId)> {
-        let shard = self.role(self.myself)?.shard()?;
-        Some((shard, self.shard(shard)?.primary))
+        self.member_shard().map(|(id, shard)| (id, shard.primary))
     }
 
     /// Returns this node's shard and the topology, if this node is a primary.
@@ -278,10 +283,8 @@ impl LocalView {
     }
 
     pub(super) fn is_durable(&self) -> bool {
-        let shard = self
-            .shard_and_primary()
-            .and_then(|(shard, _)| self.shard(shard));
-        shard.is_some_and(|shard| shard.ack_mode == AckMode::Durable)
+        let shard = self.member_shard();
+        shard.is_some_and(|(_, shard)| shard.ack_mode == AckMode::Durable)
     }
 
     /// The size that `leader/replacement.rs` maintains. CLUSTER LAYOUT overrides the parameters, and leaves that job to

@@ -6,6 +6,7 @@ use super::{
     Fence, Fenced, Gossip, LEASE_MAX_MS, LEASE_MS, Message, MoveHome, Ping, Pong, Position,
     Priority, Report, SeqNo, Standing, Status, StepDown, SwitchoverMessage,
 };
+use crate::encoding::encode_as;
 
 /// The bit of a priority that marks an unfit node.
 const UNFIT: u32 = 1 << 31;
@@ -90,46 +91,21 @@ enum WireMessage {
 
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "SwitchoverMessage")]
+#[rustfmt::skip]
 enum WireSwitchover {
     #[serde(rename = "Asked")]
-    Requested {
-        attempt: SeqNo,
-        epoch: u64,
-        offer: Option<SeqNo>,
-    },
-    Declined {
-        attempt: SeqNo,
-    },
-    Paused {
-        attempt: SeqNo,
-        position: Position,
-    },
+    Requested { attempt: SeqNo, epoch: u64, offer: Option<SeqNo> },
+    Declined { attempt: SeqNo },
+    Paused { attempt: SeqNo, position: Position },
     #[serde(rename = "CalledOff")]
-    Cancelled {
-        attempt: SeqNo,
-    },
-    Offered {
-        offer: SeqNo,
-        epoch: u64,
-    },
+    Cancelled { attempt: SeqNo },
+    Offered { offer: SeqNo, epoch: u64 },
     #[serde(rename = "Recalled")]
-    AbortRequested {
-        attempt: SeqNo,
-    },
+    AbortRequested { attempt: SeqNo },
     Drain,
 }
 
-impl Serialize for Message {
-    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
-        WireMessage::serialize(self, out)
-    }
-}
-
-impl<'de> Deserialize<'de> for Message {
-    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Message, D::Error> {
-        WireMessage::deserialize(input)
-    }
-}
+encode_as!(Message, WireMessage);
 
 #[cfg(test)]
 mod tests {

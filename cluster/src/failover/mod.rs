@@ -260,7 +260,8 @@ impl Failover {
     }
 
     fn dispatch(&mut self, event: Event, now: Now) {
-        let (local, primary) = (&mut self.local, &mut self.primary);
+        let cx = &mut context!(self, now.ms);
+        let (primary, replica) = (&mut self.primary, &mut self.replica);
         match event {
             Event::Tick => self.tick(now),
             Event::LastTickOfCycle => self.tick_before_idling(now),
@@ -279,52 +280,54 @@ impl Failover {
             Event::DataChanged(data) => self.on_data_changed(Some(data), now),
             Event::Reloading => self.on_data_changed(None, now),
             Event::SnapshotChanged(snapshot) => self.standings.set_snapshot(snapshot),
-            Event::ReplicationProgress(progress) => {
-                self.primary
-                    .on_progress(&progress, &mut context!(self, now.ms));
-            }
+            Event::ReplicationProgress(progress) => primary.on_progress(&progress, cx),
             Event::Observed(sample) => {
-                local.set_health(sample);
-                let step_downs = self.replica.step_downs(now.ms);
-                self.primary
-                    .check_health(step_downs, &mut context!(self, now.ms));
+                cx.local.set_health(sample);
+                primary.check_health(replica.step_downs(now.ms), cx);
             }
             Event::Configure(settings) => {
-                if settings.ack_mode != local.settings().ack_mode {
-                    primary.request_mode(settings.ack_mode, local);
+                if settings.ack_mode != cx.local.settings().ack_mode {
+                    primary.request_mode(settings.ack_mode, cx.local);
                 }
-                local.set_settings(settings);
-                self.detector.update_peers(now, local);
+                self.local.set_settings(settings);
+                self.detector.update_peers(now, &mut self.local);
             }
-            Event::AckModeSet => primary.request_mode(local.settings().ack_mode, local),
-            Event::RequestSwitchover { client } => self.request(Requester::Client(client), now),
+            Event::AckModeSet => primary.request_mode(cx.local.settings().ack_mode, cx.local),
+            Event::RequestSwitchover { client } => replica.request(Requester::Client(client), cx),
             Event::RequestSwitchoverOrForce { client } => {
-                self.request(Requester::ForcingClient(client), now);
+                replica.request(Requester::ForcingClient(client), cx);
             }
             Event::Forced {
                 client,
                 is_takeover,
             } => self.force(client, is_takeover, now.ms),
-            Event::Abort { client } => self.abort(client, now.ms),
+            Event::Abort { client } => match replica.switchover_state() {
+                SwitchoverState::Idle if primary.is_pausing() => primary.abort(Some(client), cx),
+                _ => replica.abort(client, cx),
+            },
             Event::PrepareShutdown { timeout_ms } => {
-                primary.prepare_shutdown(timeout_ms, now.ms, local);
+                primary.prepare_shutdown(timeout_ms, cx);
                 // The primary should learn at once that this replica is no successor any more.
                 self.ping(PingKind::Urgent, now);
             }
-            Event::AnnounceStop { offset } => self.announce_stop(offset, now),
-            Event::Location(node, location) => local.set_location(node, location),
+            Event::AnnounceStop { offset } => {
+                if primary.announce_stop(offset, cx) {
+                    self.ping(PingKind::Urgent, now);
+                }
+            }
+            Event::Location(node, location) => cx.local.set_location(node, location),
             Event::HomeRegion(region) => {
-                if local.configure_home_region(region) {
+                if cx.local.configure_home_region(region) {
                     primary.order_move_home();
                 }
             }
-            Event::CancelShutdown => primary.cancel_shutdown(now.ms, local),
-            Event::Paused { attempt, position } => primary.on_paused(attempt, position, local),
+            Event::CancelShutdown => primary.cancel_shutdown(cx),
+            Event::Paused { attempt, position } => primary.on_paused(attempt, position, cx.local),
         }
     }
 
-    fn next_ping_at(&self, now: u64) -> u64 {
-        self.pinged_at + self.primary.ping_interval(now, &self.local, &self.detector)
+    fn next_ping_at(&mut self, now: u64) -> u64 {
+        self.pinged_at + self.primary.ping_interval(&context!(self, now))
     }
 
     fn tick(&mut self, now: Now) {
@@ -387,13 +390,9 @@ impl Failover {
         if self.local.update_home_region() && was_current {
             self.primary.order_move_home();
         }
-        self.history.detect_primary_change(
-            before,
-            now.ms,
-            &mut self.local,
-            &self.detector,
-            &self.replica,
-        );
+        let requested = self.replica.requested_promotion(now.ms);
+        self.history
+            .detect_primary_change(before, requested, &mut self.local, &self.detector);
         if has_open_proposal && self.history.is_promoted_unasked() {
             self.primary.on_late_promotion(&self.local);
         }
@@ -409,11 +408,6 @@ impl Failover {
         }
     }
 
-    fn request(&mut self, requester: Requester, now: Now) {
-        self.replica
-            .request_switchover(requester, &mut context!(self, now.ms));
-    }
-
     /// CLUSTER FAILOVER FORCE or TAKEOVER.
     fn force(&mut self, client: u64, is_takeover: bool, now: u64) {
         let was_awaiting_replicas = is_takeover && self.primary.accept_own_data(&mut self.local);
@@ -422,34 +416,16 @@ impl Failover {
             let outcome = Ok(());
             return self.local.emit(Effect::Reply { client, outcome });
         }
-        self.replica
-            .force(client, is_takeover, now, &mut context!(self, now));
-    }
-
-    /// CLUSTER FAILOVER ABORT.
-    fn abort(&mut self, client: u64, now: u64) {
-        if self.replica.switchover_state() == SwitchoverState::Idle && self.primary.is_pausing() {
-            return self.primary.abort(client, now, &mut self.local);
-        }
-        self.replica.abort(client, &mut context!(self, now));
-    }
-
-    fn announce_stop(&mut self, offset: u64, now: Now) {
-        if self
-            .primary
-            .announce_stop(offset, &mut context!(self, now.ms))
-        {
-            self.ping(PingKind::Urgent, now);
-        }
+        let cx = &mut context!(self, now);
+        self.replica.force(client, is_takeover, now, cx);
     }
 
     /// Re-evaluates derived state; runs after every event.
     fn reconcile(&mut self, now: Now, checks_all_shards: bool) {
         let has_changed = checks_all_shards && self.detector.take_changed();
         let (myself, cx) = (self.local.id(), &mut context!(self, now.ms));
-        if checks_all_shards && let Some(grant) = self.voter.retry_claims(cx) {
-            self.primary
-                .record_grant(myself, grant.cycle, grant.granted_ms);
+        if checks_all_shards && let Some((cycle, granted_ms)) = self.voter.retry_claims(cx) {
+            self.primary.record_grant(myself, cycle, granted_ms);
         }
         let claim_changed = self.primary.update(cx);
         if self.local.is_linked() || self.authority().is_valid(now.ms) {
@@ -458,10 +434,9 @@ impl Failover {
         // Peers should learn promptly of new suspicions, and of claimed or released leases.
         if claim_changed || (has_changed && self.local.is_voter(myself)) {
             // Suspicions are urgent only for voters, which every cycle reaches.
-            let kind = if claim_changed {
-                PingKind::Urgent
-            } else {
-                PingKind::Periodic
+            let kind = match claim_changed {
+                true => PingKind::Urgent,
+                false => PingKind::Periodic,
             };
             self.ping(kind, now);
             self.primary.update_authority(&mut context!(self, now.ms));
@@ -482,8 +457,8 @@ impl Failover {
         self.primary.retain_former_primary(cx);
         self.replica.follow_epoch(cx);
         self.replica.advance_request(&mut self.primary, cx);
-        self.primary.check_pause(now.ms, cx.local);
-        self.replica.report_drained_primary(cx.local, cx.detector);
+        self.primary.check_pause(cx);
+        self.replica.report_drained_primary(cx);
         self.primary.check_shutdown(cx);
     }
 

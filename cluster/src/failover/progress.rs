@@ -150,14 +150,14 @@ impl FailoverHistory {
         (self.pending_promotion).is_some_and(|promotion| promotion.cause == Cause::Automatic)
     }
 
-    /// Detects a change of primary. `before` is the previous result of [`LocalView::shard_and_primary`].
+    /// Detects a change of primary. `before` is the previous result of [`LocalView::shard_and_primary`], and
+    /// `requested` is [`Replica::requested_promotion`].
     pub(super) fn detect_primary_change(
         &mut self,
         before: Option<(ShardId, NodeId)>,
-        now: u64,
+        requested: Option<(Cause, u64)>,
         local: &mut LocalView,
         detector: &Detector,
-        replica: &Replica,
     ) {
         let after = local.shard_and_primary();
         if before == after {
@@ -172,17 +172,14 @@ impl FailoverHistory {
         if before != shard || local.role(from).is_none() && local.member_count() == Some(1) {
             return;
         }
-        let epoch = local.shard(shard).map(|state| state.epoch);
-        let epoch = epoch.unwrap_or_default();
+        let epoch = local.shard(shard).map_or(0, |state| state.epoch);
         if to != local.id() {
             self.reconnect_epoch = Some(epoch);
             return;
         }
         // A node that has not heard from the old primary has been without it at least since its own start.
         let last_seen_at = detector.reported_at(from).max(local.started_at());
-        let (cause, started_at) = replica
-            .requested_promotion(now)
-            .unwrap_or((Cause::Automatic, last_seen_at));
+        let (cause, started_at) = requested.unwrap_or((Cause::Automatic, last_seen_at));
         self.pending_promotion = Some(PendingPromotion {
             shard,
             epoch,

@@ -65,20 +65,13 @@ impl Adoption {
         let raft_id = member.raft_id;
         let identity = Identity {
             node,
-            kind: options.kind,
-            shard: ShardId::new(node.bytes()),
-            cluster: NO_CLUSTER,
             generation: Generation {
                 counter: 0,
                 creator: NodeId::new([0; 20]),
             },
             raft_id,
-            join_seq: 0,
-            joining: None,
-            sponsor: None,
-            newer_generation: None,
-            incarnation: 1,
             group: None,
+            ..options.identity(NO_CLUSTER, ShardId::new(node.bytes()))
         };
         let required = configs.required_nodes(&topology);
         let raft = RaftNode::new(raft_id, RaftNode::empty_log(State::new(topology)))?;

@@ -159,8 +159,7 @@ impl ForcedFailover {
         if matches!(stage, Stage::OutcomeUnknown(_))
             && cx.local.topology().is_primary(cx.local.id())
         {
-            self.on_result(Ok(Applied::Done), cx.local_state, cx.proposals, cx.local);
-            return None;
+            return self.on_result(Ok(Applied::Done), cx);
         }
         if *stage == Stage::GenerationStarted {
             return None;
@@ -174,7 +173,7 @@ impl ForcedFailover {
         if lacks_quorum {
             self.start_generation(request, cx)
         } else if age > REQUEST_TIMEOUT_TICKS {
-            self.fail(Refusal::ForceUncommitted, cx)
+            self.finish(Err(Refusal::ForceUncommitted), cx)
         } else if is_waiting && cx.is_current && !cx.is_lone_primary() {
             self.propose_promotion(request, cx)
         } else {
@@ -185,11 +184,11 @@ impl ForcedFailover {
     fn propose_promotion(&mut self, request: ForceRequest, cx: &mut Context<'_>) -> Option<Step> {
         let Some(takeover) = cx.local.pending_takeover() else {
             // The current topology shows that the node is already primary.
-            return self.fail(Refusal::NotReplica, cx);
+            return self.finish(Err(Refusal::NotReplica), cx);
         };
         let is_takeover = request.is_takeover;
         if !request.is_in_sync && !is_takeover {
-            return self.fail(Refusal::ForcedNotInSync, cx);
+            return self.finish(Err(Refusal::ForcedNotInSync), cx);
         }
         self.attempt.as_mut()?.stage = Stage::Proposed(is_takeover.then_some(takeover));
         let change = Change::forced(takeover.shard, takeover.epoch, cx.local.id(), is_takeover);
@@ -200,38 +199,31 @@ impl ForcedFailover {
     pub(super) fn on_result(
         &mut self,
         outcome: Result<Applied, Refusal>,
-        local_state: &mut LocalState,
-        proposals: &mut Proposals,
-        local: &mut LocalNode,
-    ) {
+        cx: &mut Context<'_>,
+    ) -> Option<Step> {
         if let Some(attempt) = &mut self.attempt
             && let Stage::Proposed(takeover) | Stage::OutcomeUnknown(takeover) = attempt.stage
         {
             match outcome {
-                Ok(_) => local_state.takeover = takeover.or(local_state.takeover),
+                Ok(_) => cx.local_state.takeover = takeover.or(cx.local_state.takeover),
                 Err(Refusal::OutcomeUnknown) => {
-                    return attempt.stage = Stage::OutcomeUnknown(takeover);
+                    attempt.stage = Stage::OutcomeUnknown(takeover);
+                    return None;
                 }
                 Err(_) => {}
             }
         }
-        self.finish(outcome, proposals, local);
+        self.finish(outcome, cx)
     }
 
+    /// Replies to the client. No step follows.
     pub(super) fn finish(
         &mut self,
         outcome: Result<Applied, Refusal>,
-        proposals: &mut Proposals,
-        local: &mut LocalNode,
-    ) {
-        proposals.abandon_failover();
-        if let Some(attempt) = self.attempt.take() {
-            local.reply(attempt.request.client, outcome);
-        }
-    }
-
-    fn fail(&mut self, refusal: Refusal, cx: &mut Context<'_>) -> Option<Step> {
-        self.finish(Err(refusal), cx.proposals, cx.local);
+        cx: &mut Context<'_>,
+    ) -> Option<Step> {
+        cx.proposals.abandon_failover();
+        cx.local.reply(self.attempt.take()?.request.client, outcome);
         None
     }
 
@@ -240,7 +232,7 @@ impl ForcedFailover {
         let create = |()| next_generation(warrant, cx.local);
         let next = match may_start_generation(request, cx.local).and_then(create) {
             Ok(next) => next,
-            Err(refusal) => return self.fail(refusal, cx),
+            Err(refusal) => return self.finish(Err(refusal), cx),
         };
         cx.proposals.abandon_failover();
         self.attempt.as_mut()?.stage = Stage::GenerationStarted;
@@ -253,13 +245,12 @@ impl ForcedFailover {
     }
 
     /// Completes the failover once this node is the Raft leader of the generation that it started.
-    pub(super) fn check(&mut self, proposals: &mut Proposals, local: &mut LocalNode) {
-        let has_started = |attempt: &Attempt| attempt.stage == Stage::GenerationStarted;
-        if self.attempt.as_ref().is_some_and(has_started)
-            && local.raft().is_established_sole_leader()
-        {
-            self.finish(Ok(Applied::Done), proposals, local);
+    pub(super) fn check(&mut self, cx: &mut Context<'_>) -> Option<Step> {
+        let has_started = self.attempt.as_ref()?.stage == Stage::GenerationStarted;
+        if has_started && cx.local.raft().is_established_sole_leader() {
+            return self.finish(Ok(Applied::Done), cx);
         }
+        None
     }
 }
 

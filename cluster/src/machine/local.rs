@@ -54,7 +54,7 @@ impl LocalNode {
         &self.identity
     }
 
-    pub(super) fn raft(&self) -> &RaftNode {
+    pub(crate) fn raft(&self) -> &RaftNode {
         &self.raft
     }
 
@@ -271,11 +271,9 @@ impl LocalNode {
     }
 
     pub(super) fn send_accepted(&mut self, node: NodeId, join_seq: u64) -> bool {
-        let member = self.member(node);
-        let Some(raft_id) = member
-            .filter(|member| member.join_seq == join_seq && self.is_in_raft_config(member.raft_id))
-            .map(|member| member.raft_id)
-        else {
+        let member = self.member(node).filter(|it| it.join_seq == join_seq);
+        let raft_id = member.map(|member| member.raft_id);
+        let Some(raft_id) = raft_id.filter(|&id| self.is_in_raft_config(id)) else {
             return false;
         };
         self.send(node, Body::Accepted { raft_id, join_seq });
@@ -290,10 +288,6 @@ impl LocalNode {
         };
         let promotions = self.raft.pending_promotions();
         promotions.into_iter().filter_map(demoted).collect()
-    }
-
-    pub(crate) fn pending_lease_limit_ms(&self) -> Option<u64> {
-        self.raft.pending_lease_limit_ms()
     }
 
     pub(super) fn report_pending_demotions(&mut self) {

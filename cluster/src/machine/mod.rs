@@ -126,6 +126,29 @@ pub struct NodeOptions {
     pub seed: u64,
 }
 
+impl NodeOptions {
+    /// Returns the identity of a node that has just created `cluster`.
+    fn identity(&self, cluster: ClusterId, shard: ShardId) -> Identity {
+        Identity {
+            node: self.node,
+            kind: self.kind,
+            shard,
+            cluster,
+            generation: Generation {
+                counter: 1,
+                creator: self.node,
+            },
+            raft_id: 1,
+            join_seq: 0,
+            joining: None,
+            sponsor: None,
+            newer_generation: None,
+            incarnation: 1,
+            group: self.group.clone(),
+        }
+    }
+}
+
 /// One node's Raft and membership state machine.
 #[derive(Debug)]
 pub struct Machine {
@@ -164,23 +187,7 @@ impl Machine {
         let mut ids = IdGenerator::new(options.seed);
         let (cluster, new_shard) = (ClusterId::new(ids.id()), ShardId::new(ids.id()));
         let shard = options.group.as_deref().map_or(new_shard, group::shard);
-        let identity = Identity {
-            node: options.node,
-            kind: options.kind,
-            shard,
-            cluster,
-            generation: Generation {
-                counter: 1,
-                creator: options.node,
-            },
-            raft_id: 1,
-            join_seq: 0,
-            joining: None,
-            sponsor: None,
-            newer_generation: None,
-            incarnation: 1,
-            group: options.group,
-        };
+        let identity = options.identity(cluster, shard);
         let admission = admission(&identity, &options.address);
         let mut topology = Topology::single_node(cluster, shard, admission);
         match identity.group {

@@ -260,22 +260,14 @@ impl<'a> Placement<'a> {
     /// Returns a sort key; the lowest is the best voter. At equal cost, witnesses (which hold no data) and shards with
     /// few voters are preferred.
     fn rank(&self, candidate: &Candidate<'_>) -> (Cost, bool, usize, RaftId) {
-        let Member {
-            raft_id,
-            shard,
-            kind,
-            ..
-        } = *candidate.member;
-        let in_shard = self
-            .voters
-            .iter()
-            .filter(|it| it.member.shard == shard)
-            .count();
+        let (id, member) = (candidate.id(), candidate.member);
+        let is_in_shard = |it: &&Candidate<'_>| it.member.shard == member.shard;
+        let in_shard = self.voters.iter().filter(is_in_shard).count();
         (
-            self.cost(candidate, raft_id),
-            kind == Kind::Data,
+            self.cost(candidate, id),
+            member.kind == Kind::Data,
             in_shard,
-            raft_id,
+            id,
         )
     }
 

@@ -165,23 +165,13 @@ impl Proposals {
     /// Returns whether the first queued proposal may join those in flight on a leader.
     fn may_overlap(&self) -> bool {
         let is_promotion = |proposer, proposal: &Proposal| {
-            matches!(
-                (proposer, proposal),
-                (
-                    Proposer::Client(_),
-                    Proposal::Change(Change::Promote { .. })
-                )
-            )
+            matches!(proposer, Proposer::Client(_))
+                && matches!(proposal, Proposal::Change(Change::Promote { .. }))
         };
+        let (next, mut in_flight) = (self.queue.front(), self.in_flight.iter());
         self.in_flight.len() < PROMOTIONS_MAX
-            && self
-                .queue
-                .front()
-                .is_some_and(|it| is_promotion(it.proposer, &it.proposal))
-            && self
-                .in_flight
-                .iter()
-                .all(|it| is_promotion(it.proposer, &it.request.proposal))
+            && next.is_some_and(|it| is_promotion(it.proposer, &it.proposal))
+            && in_flight.all(|it| is_promotion(it.proposer, &it.request.proposal))
     }
 
     /// Abandons the proposals of a forced failover.

@@ -1,7 +1,7 @@
 //! The Raft `Ready` loop: persists each batch, then sends its messages and applies its entries. Also replaces the whole
 //! log, as when the node joins or leaves a cluster.
 
-use super::{Effect, Machine};
+use super::{Effect, ForcedFailover, Machine};
 use crate::planted::Bug;
 use crate::raft::{Log, Progress, RaftNode, ReadyBatch, RequestResult};
 use crate::record::{self, Identity, Write};
@@ -78,8 +78,7 @@ impl Machine {
         }
         self.local.report_pending_demotions();
         self.read_index.check(&mut self.local);
-        self.forced_failover
-            .check(&mut self.proposals, &mut self.local);
+        self.step_forced_failover(ForcedFailover::check);
     }
 
     pub(super) fn on_persisted(&mut self) {

@@ -50,11 +50,10 @@ impl Machine {
         if self.is_leader() {
             self.on_proposal(request);
         } else if let Some(leader) = self.leader() {
+            let (proposals, local) = (&mut self.proposals, &mut self.local);
             match self.peers.is_older_than(leader, request.proposal.version()) {
-                true => self
-                    .proposals
-                    .on_unsupported(request.seq, leader, &mut self.local),
-                false => self.local.send(leader, Body::Propose(request)),
+                true => proposals.on_unsupported(request.seq, leader, local),
+                false => local.send(leader, Body::Propose(request)),
             }
         }
     }
@@ -93,13 +92,9 @@ impl Machine {
     }
 
     fn report(&mut self, proposer: Proposer, outcome: Result<Applied, Refusal>) {
-        let (proposals, local) = (&mut self.proposals, &mut self.local);
         match proposer {
-            Proposer::Client(client) => local.reply(client, outcome),
-            Proposer::Failover => {
-                self.forced_failover
-                    .on_result(outcome, &mut self.local_state, proposals, local)
-            }
+            Proposer::Client(client) => self.local.reply(client, outcome),
+            Proposer::Failover => self.step_forced_failover(|it, cx| it.on_result(outcome, cx)),
             Proposer::Internal => {}
         }
     }
@@ -116,9 +111,7 @@ impl Machine {
         self.no_ops.fail_all(&mut self.local);
         self.drop_queued_proposals();
         self.proposals.abandon_in_flight(&mut self.local);
-        let outcome = Err(Refusal::ForceUncommitted);
-        self.forced_failover
-            .finish(outcome, &mut self.proposals, &mut self.local);
+        self.step_forced_failover(|it, cx| it.finish(Err(Refusal::ForceUncommitted), cx));
     }
 
     /// Replies to clients whose read index has been applied. A change that is no longer a no-op is proposed instead.
@@ -177,10 +170,8 @@ impl Machine {
         if applicant.admission.address.ip.is_none() {
             applicant.admission.address.ip = source_ip;
         }
-        if self
-            .membership
-            .on_join(applicant, target_generation, &mut self.local, &self.peers)
-        {
+        let (membership, local) = (&mut self.membership, &mut self.local);
+        if membership.on_join(applicant, target_generation, local, &self.peers) {
             self.advance_membership();
         }
     }
@@ -192,18 +183,14 @@ impl Machine {
         let is_withdrawn = member.is_some_and(|member| member.join_seq <= join_seq);
         if is_withdrawn && self.is_leader() && self.proposals.is_idle() && !self.local.is_merging()
         {
-            let flush = Change::FlushSlots { node };
-            self.propose_change(flush);
+            self.propose_change(Change::FlushSlots { node });
             self.propose(Proposer::Internal, Proposal::Forget(node));
         }
     }
 
     pub(super) fn advance_membership(&mut self) {
-        let is_idle = self.proposals.is_idle();
-        match self
-            .membership
-            .advance(&mut self.local, &self.peers, is_idle)
-        {
+        let (is_idle, local) = (self.proposals.is_idle(), &mut self.local);
+        match self.membership.advance(local, &self.peers, is_idle) {
             Some(Pairing::Greet(joiner)) => {
                 let hello = self.hello_body(None, true);
                 self.local.send_to(joiner.node, Some(joiner.address), hello);
@@ -279,8 +266,7 @@ impl Machine {
             && let Some(Takeover { shard, epoch, .. }) =
                 self.local_state.undone_takeover(&self.local)
         {
-            let change = Change::forced(shard, epoch, self.local.id(), true);
-            self.propose_change(change);
+            self.propose_change(Change::forced(shard, epoch, self.local.id(), true));
         }
     }
 

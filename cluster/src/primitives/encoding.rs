@@ -15,32 +15,20 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Decod
     rmp_serde::from_slice(bytes).map_err(|error| DecodeError(error.to_string()))
 }
 
-/// Serializes `Vec<u8>` as a byte string instead of a sequence of integers.
-pub(crate) mod bytes {
-    use std::fmt;
-
-    use serde::de::Visitor;
-    use serde::{Deserializer, Serializer};
-
-    pub(crate) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(bytes)
-    }
-
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
-        struct Bytes;
-
-        impl Visitor<'_> for Bytes {
-            type Value = Vec<u8>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("bytes")
-            }
-
-            fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Vec<u8>, E> {
-                Ok(bytes.to_vec())
+/// Serializes and deserializes a type in the form of its `#[serde(remote)]` mirror.
+macro_rules! encode_as {
+    ($live:ty, $mirror:ty) => {
+        impl serde::Serialize for $live {
+            fn serialize<S: serde::Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+                <$mirror>::serialize(self, out)
             }
         }
 
-        from.deserialize_bytes(Bytes)
-    }
+        impl<'de> serde::Deserialize<'de> for $live {
+            fn deserialize<D: serde::Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+                <$mirror>::deserialize(input)
+            }
+        }
+    };
 }
+pub(crate) use encode_as;

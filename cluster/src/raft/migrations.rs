@@ -1,11 +1,11 @@
 //! The stored forms of membership changes and of a node's local state, where they differ from the types.
 
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use super::record::{Damaged, LocalState, Records, Write};
 use super::state::{JoinRequest, Membership, Request};
-use crate::encoding::{decode, encode};
+use crate::encoding::{decode, encode, encode_as};
 use crate::provenance::Provenance;
 use crate::topology::RaftId;
 
@@ -26,17 +26,7 @@ enum StoredMembership {
     Remove(Request),
 }
 
-impl Serialize for Membership {
-    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
-        StoredMembership::serialize(self, out)
-    }
-}
-
-impl<'de> Deserialize<'de> for Membership {
-    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Membership, D::Error> {
-        StoredMembership::deserialize(input)
-    }
-}
+encode_as!(Membership, StoredMembership);
 
 /// Returns the writes that change the stored local state from `old` to `new`.
 pub(crate) fn local_state_writes(old: &LocalState, new: &LocalState) -> Vec<Write> {

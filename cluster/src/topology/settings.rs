@@ -7,7 +7,6 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Topology;
-use crate::encoding::bytes;
 use crate::refusal::Refusal;
 
 /// Limit on all settings together, and on one update, until [`SettingsUpdate::extend_settings`] raises it, in bytes.
@@ -43,13 +42,13 @@ pub enum SettingKind {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SettingKey {
     pub kind: SettingKind,
-    #[serde(with = "bytes")]
+    #[serde(with = "serde_bytes")]
     pub name: Vec<u8>,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SettingValue {
-    Defined(#[serde(with = "bytes")] Vec<u8>),
+    Defined(#[serde(with = "serde_bytes")] Vec<u8>),
     /// A tombstone, which overrides a definition in a node's files.
     Deleted,
 }

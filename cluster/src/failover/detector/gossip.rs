@@ -191,8 +191,8 @@ impl Detector {
                 ..state.apply_to(peer.view)
             }
         };
-        let peer_states = self.peer_states.iter();
-        peer_states
+        self.peers
+            .iter()
             .map(|(&node, peer)| (node, show(peer)))
             .collect()
     }
@@ -211,7 +211,7 @@ impl Detector {
     }
 
     fn discard_gossip(&mut self) {
-        for peer in self.peer_states.values_mut() {
+        for peer in self.peers.values_mut() {
             peer.hearsay.state = None;
         }
     }
@@ -252,7 +252,7 @@ impl Detector {
         if now >= table.next_update_at {
             table.next_update_at = now + PING_MS;
             let zone_of = |node| local.location(node).map(|it| it.zone.as_str());
-            table.update(&self.peer_states, zone_of);
+            table.update(&self.peers, zone_of);
         }
         let revision = local.seq_no(table.revision);
         let known = since.filter(|it| it.incarnation == revision.incarnation);
@@ -281,7 +281,7 @@ impl Detector {
         };
         let (mut revision, mut zones) = (gossip.revision, Vec::new());
         for entry in gossip.entries {
-            let Some(peer) = self.peer_states.get_mut(&entry.node) else {
+            let Some(peer) = self.peers.get_mut(&entry.node) else {
                 // This node's log does not have that member yet, so it must request the entry again.
                 revision.number = revision.number.min(entry.revision.saturating_sub(1));
                 continue;

@@ -144,8 +144,8 @@ impl PeerState {
 /// Tracks heartbeats and suspicions for all peers.
 #[derive(Debug, Default)]
 pub(super) struct Detector {
-    peer_states: BTreeMap<NodeId, PeerState>,
-    /// Indexes into `peer_states`, so that a tick need not visit every member: the peers that are monitored, those that
+    peers: BTreeMap<NodeId, PeerState>,
+    /// Indexes into `peers`, so that a tick need not visit every member: the peers that are monitored, those that
     /// report suspicions, and those whose verdict is not `Reachable`.
     monitored: BTreeSet<NodeId>,
     accusers: BTreeSet<NodeId>,
@@ -176,14 +176,12 @@ impl Detector {
     }
 
     pub(super) fn is_reachable(&self, node: NodeId) -> bool {
-        let peer = self.peer_states.get(&node);
+        let peer = self.peers.get(&node);
         peer.is_some_and(|peer| peer.has_responded && !peer.is_suspected)
     }
 
     pub(super) fn suspects_node(&self, node: NodeId) -> bool {
-        self.peer_states
-            .get(&node)
-            .is_some_and(|peer| peer.is_suspected)
+        self.peers.get(&node).is_some_and(|peer| peer.is_suspected)
     }
 
     pub(super) fn suspects(&self) -> Vec<NodeId> {
@@ -199,13 +197,13 @@ impl Detector {
     }
 
     pub(super) fn verdict(&self, node: NodeId) -> Verdict {
-        let peer = self.peer_states.get(&node);
+        let peer = self.peers.get(&node);
         peer.map_or(Verdict::Reachable, |peer| peer.view.verdict)
     }
 
     /// Returns when the verdict on the node last changed, or 0 if it never has.
     pub(super) fn verdict_at(&self, node: NodeId) -> u64 {
-        self.peer_states.get(&node).map_or(0, |it| it.verdict_at)
+        self.peers.get(&node).map_or(0, |it| it.verdict_at)
     }
 
     /// The members that a majority of the voters suspects, and for how long.
@@ -213,46 +211,44 @@ impl Detector {
         let failed = self
             .unreachable
             .iter()
-            .filter_map(|node| self.peer_states.get_key_value(node))
+            .filter_map(|node| self.peers.get_key_value(node))
             .filter(|(_, peer)| peer.view.verdict == Verdict::Failed);
         failed.map(move |(&node, peer)| (node, now.saturating_sub(peer.verdict_at)))
     }
 
     /// Whether the node's latest ping claimed a lease.
     pub(super) fn claims_lease(&self, node: NodeId) -> bool {
-        self.peer_states
+        self.peers
             .get(&node)
             .is_some_and(|peer| peer.claimed.is_some() && peer.no_claim_since.is_none())
     }
 
     /// Returns whether the node has sent a report within `within_ms`.
     pub(super) fn is_fresh(&self, node: NodeId, now: u64, within_ms: u64) -> bool {
-        let peer = self.peer_states.get(&node);
+        let peer = self.peers.get(&node);
         peer.is_some_and(|peer| peer.report.is_some() && now < peer.reported_at + within_ms)
     }
 
     /// Returns the time of the node's last report, or 0 if there was none.
     pub(super) fn reported_at(&self, node: NodeId) -> u64 {
-        self.peer_states
-            .get(&node)
-            .map_or(0, |peer| peer.reported_at)
+        self.peers.get(&node).map_or(0, |peer| peer.reported_at)
     }
 
     /// Returns when the node last claimed its lease, if it has done so since it became a primary.
     pub(super) fn claimed_at(&self, node: NodeId) -> Option<u64> {
-        Some(self.peer_states.get(&node)?.claimed?.last_at)
+        Some(self.peers.get(&node)?.claimed?.last_at)
     }
 
     /// Returns whether the node has resumed as a primary. Its first claim does not show that: the other voters may still
     /// take it for failed, and would confirm a fence.
     pub(super) fn has_resumed(&self, node: NodeId) -> bool {
-        let claimed = self.peer_states.get(&node).and_then(|peer| peer.claimed);
+        let claimed = self.peers.get(&node).and_then(|peer| peer.claimed);
         claimed.is_some_and(|claims| claims.last_at >= claims.first_at + ESTABLISHED_MS)
     }
 
     /// Returns when the node's process first reported or was last loading, or 0 if it has never reported.
     pub(super) fn started_at(&self, node: NodeId) -> u64 {
-        self.peer_states.get(&node).map_or(0, |it| it.started_at)
+        self.peers.get(&node).map_or(0, |it| it.started_at)
     }
 
     /// Returns whether this node has no sign that the peer's last process still runs.
@@ -262,11 +258,11 @@ impl Detector {
 
     /// Returns when the node last reported its replication link as up.
     pub(super) fn linked_at(&self, node: NodeId) -> u64 {
-        self.peer_states.get(&node).map_or(0, |peer| peer.linked_at)
+        self.peers.get(&node).map_or(0, |peer| peer.linked_at)
     }
 
     pub(super) fn report(&self, node: NodeId) -> Option<&Report> {
-        self.peer_states.get(&node)?.report.as_ref()
+        self.peers.get(&node)?.report.as_ref()
     }
 
     /// Returns the dataset state from the node's reply to a ping later than `cycle`, or `None` if there is no such
@@ -274,21 +270,21 @@ impl Detector {
     ///
     /// Unsolicited reports are not used: they may be delayed, and a restart makes this node forget newer ones.
     pub(super) fn data_in_pong_after(&self, node: NodeId, cycle: u64) -> Option<Option<DataState>> {
-        let (pong_cycle, data) = self.peer_states.get(&node)?.last_pong?;
+        let (pong_cycle, data) = self.peers.get(&node)?.last_pong?;
         (pong_cycle > cycle).then_some(data)
     }
 
     /// Drops the reports of another process with this node ID. The sequence numbers of a duplicate, or of the time before
     /// a disk was restored, could make the member's reports look outdated.
     pub(super) fn forget_reports(&mut self, node: NodeId) {
-        if let Some(peer) = self.peer_states.get_mut(&node) {
+        if let Some(peer) = self.peers.get_mut(&node) {
             (peer.report, peer.last_pong) = (None, None);
         }
     }
 
     pub(super) fn link_up(&mut self, node: NodeId) {
         self.links.insert(node);
-        if let Some(peer) = self.peer_states.get_mut(&node) {
+        if let Some(peer) = self.peers.get_mut(&node) {
             peer.view.is_connected = true;
             peer.lost_at = None;
         }
@@ -300,7 +296,7 @@ impl Detector {
 
     pub(super) fn link_lost(&mut self, node: NodeId, now: u64) {
         let was_linked = self.links.remove(&node);
-        if let Some(peer) = self.peer_states.get_mut(&node)
+        if let Some(peer) = self.peers.get_mut(&node)
             && was_linked
         {
             peer.view.is_connected = false;
@@ -310,7 +306,7 @@ impl Detector {
 
     /// Records that the node's process has exited.
     pub(super) fn mark_exited(&mut self, node: NodeId) {
-        if let Some(peer) = self.peer_states.get_mut(&node) {
+        if let Some(peer) = self.peers.get_mut(&node) {
             peer.has_exited = true;
             let was_suspected = peer.is_suspected;
             peer.is_suspected |= peer.is_monitored;
@@ -323,9 +319,7 @@ impl Detector {
     }
 
     pub(super) fn has_exited(&self, node: NodeId) -> bool {
-        self.peer_states
-            .get(&node)
-            .is_some_and(|peer| peer.has_exited)
+        self.peers.get(&node).is_some_and(|peer| peer.has_exited)
     }
 
     /// Discounts a local stall from every peer's silence; `elapsed` is the time since the last tick. One ping interval
@@ -335,7 +329,7 @@ impl Detector {
             return;
         }
         let later = |at: u64| (at + elapsed - PING_MS).min(now);
-        for peer in self.peer_states.values_mut() {
+        for peer in self.peers.values_mut() {
             peer.last_seen_at = later(peer.last_seen_at);
             peer.lost_at = peer.lost_at.map(later);
         }
@@ -352,10 +346,7 @@ impl Detector {
             .iter()
             .filter(|node| is_full || !self.slow.contains(node));
         let mark_sent = |node: &NodeId| {
-            let peer = self
-                .peer_states
-                .get_mut(node)
-                .filter(|peer| peer.is_pinged)?;
+            let peer = self.peers.get_mut(node).filter(|peer| peer.is_pinged)?;
             if peer.view.ping_sent_ms == 0 {
                 peer.view.ping_sent_ms = unix_ms;
             }
@@ -366,7 +357,7 @@ impl Detector {
 
     /// Returns false if the previous ping is recent and unanswered. More would only queue up on an overloaded peer.
     pub(super) fn try_ping(&mut self, node: NodeId, cycle: u64, now: u64) -> bool {
-        let Some(peer) = self.peer_states.get_mut(&node) else {
+        let Some(peer) = self.peers.get_mut(&node) else {
             return false;
         };
         let answered = peer.last_pong.map_or(0, |(cycle, _)| cycle);
@@ -381,7 +372,7 @@ impl Detector {
 
     /// Records a ping. Returns whether it carries the node's most recent report.
     pub(super) fn record_ping(&mut self, node: NodeId, report: Report, now: u64) -> bool {
-        let Some(peer) = self.peer_states.get_mut(&node) else {
+        let Some(peer) = self.peers.get_mut(&node) else {
             return false;
         };
         if !peer.is_pinged {
@@ -392,7 +383,7 @@ impl Detector {
 
     /// Records whether the node's latest ping claimed a lease.
     pub(super) fn record_claim(&mut self, node: NodeId, is_primary: bool, claims: bool, now: u64) {
-        if let Some(peer) = self.peer_states.get_mut(&node) {
+        if let Some(peer) = self.peers.get_mut(&node) {
             peer.claimed = match claims {
                 true => peer.report.as_ref().map(|report| {
                     let incarnation = report.seq.incarnation;
@@ -423,12 +414,12 @@ impl Detector {
             let since = peer.no_claim_since;
             since.is_some_and(|since| has_restarted || now >= since + for_ms)
         };
-        self.peer_states.get(&node).is_some_and(is_not_claiming)
+        self.peers.get(&node).is_some_and(is_not_claiming)
     }
 
     /// Records the reply to ping cycle `cycle`.
     pub(super) fn record_pong(&mut self, node: NodeId, cycle: u64, report: Report, now: Now) {
-        let Some(peer) = self.peer_states.get_mut(&node) else {
+        let Some(peer) = self.peers.get_mut(&node) else {
             return;
         };
         if peer
@@ -450,7 +441,7 @@ impl Detector {
     }
 
     fn record_report(&mut self, node: NodeId, report: Report, now: u64) -> bool {
-        let Some(peer) = self.peer_states.get_mut(&node) else {
+        let Some(peer) = self.peers.get_mut(&node) else {
             return false;
         };
         let known = peer.report.as_ref().map(|report| report.seq);
@@ -487,7 +478,7 @@ impl Detector {
     pub(super) fn check_timeouts(&mut self, now: u64, settings: &Settings) {
         for node in self.monitored.union(&self.accusers) {
             let allowance_ms = self.allowance_ms(*node);
-            let Some(peer) = self.peer_states.get_mut(node) else {
+            let Some(peer) = self.peers.get_mut(node) else {
                 continue;
             };
             let is_new = peer.is_monitored && !peer.is_suspected;
@@ -517,14 +508,14 @@ impl Detector {
             return Vec::new();
         }
         self.accusers.retain(|node| {
-            self.peer_states
+            self.peers
                 .get(node)
                 .is_some_and(|peer| !peer.suspects.is_empty())
         });
         let accusations: BTreeMap<NodeId, &Vec<NodeId>> = self
             .accusers
             .iter()
-            .map(|node| (*node, &self.peer_states[node].suspects))
+            .map(|node| (*node, &self.peers[node].suspects))
             .collect();
         let verdict = |node: NodeId, peer: &PeerState| {
             let is_suspected_by = |voter: NodeId| match voter == myself {
@@ -545,10 +536,10 @@ impl Detector {
             .flatten()
             .chain(&self.suspected);
         let affected: BTreeSet<&NodeId> = accused.chain(&self.unreachable).collect();
-        let peer_states = affected
+        let peers = affected
             .into_iter()
-            .filter_map(|node| self.peer_states.get_key_value(node));
-        let all = peer_states.map(|(&node, peer)| (node, peer.view.verdict, verdict(node, peer)));
+            .filter_map(|node| self.peers.get_key_value(node));
+        let all = peers.map(|(&node, peer)| (node, peer.view.verdict, verdict(node, peer)));
         let changed: Vec<(NodeId, Verdict)> = all
             .filter(|(_, before, now)| before != now)
             .flat_map(|(node, before, now)| {
@@ -565,7 +556,7 @@ impl Detector {
                 Verdict::Reachable => self.unreachable.remove(&node),
                 Verdict::Suspected | Verdict::Failed => self.unreachable.insert(node),
             };
-            if let Some(peer) = self.peer_states.get_mut(&node) {
+            if let Some(peer) = self.peers.get_mut(&node) {
                 peer.view.verdict = verdict;
                 peer.verdict_at = at;
             }

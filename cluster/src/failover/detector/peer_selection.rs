@@ -14,7 +14,7 @@ impl Detector {
     /// Sets the peers to track, which must be sorted. Returns whether an unreachable peer was removed.
     fn set_peers(&mut self, peers: &[NodeId], now: u64) -> bool {
         let (mut added, mut removed) = (Vec::new(), Vec::new());
-        let mut known = self.peer_states.keys().copied().peekable();
+        let mut known = self.peers.keys().copied().peekable();
         for &node in peers {
             while let Some(gone) = known.next_if(|&other| other < node) {
                 removed.push(gone);
@@ -31,11 +31,11 @@ impl Detector {
                 ..PeerState::default()
             };
             peer.view.is_connected = self.links.contains(&node);
-            self.peer_states.insert(node, peer);
+            self.peers.insert(node, peer);
         }
         let mut drops_verdict = false;
         for node in removed {
-            self.peer_states.remove(&node);
+            self.peers.remove(&node);
             self.suspected.retain(|&other| other != node);
             drops_verdict |= self.unreachable.remove(&node);
         }
@@ -51,7 +51,7 @@ impl Detector {
         now: u64,
     ) {
         for node in self.monitored.union(&monitored) {
-            let Some(peer) = self.peer_states.get_mut(node) else {
+            let Some(peer) = self.peers.get_mut(node) else {
                 continue;
             };
             let (is_pinged, is_monitored) = (pinged.contains(node), monitored.contains(node));
@@ -154,7 +154,7 @@ impl Detector {
     /// Whether leases are renewed half as often, and pings wait for their pongs. Peers must then get at least
     /// [`LARGE_FLOOR_MS`] to respond.
     pub(in crate::failover) fn spares_voters(&self, local: &LocalView) -> bool {
-        let state = |node| self.peer_states.get(node);
+        let state = |node| self.peers.get(node);
         let peer = self.monitored.iter().find_map(state);
         local.log().is_some_and(|log| log.topology.is_very_large())
             && peer.is_some_and(|peer| peer.is_in_large_cluster)
@@ -168,7 +168,7 @@ impl Detector {
     /// Whether a voter reports that it cannot reach a member, which this node reaches and which has not failed.
     pub(in crate::failover) fn sees_both_sides_of_cut(&self) -> bool {
         let accusers = self.accusers.iter();
-        let accusers = accusers.filter_map(|node| self.peer_states.get(node));
+        let accusers = accusers.filter_map(|node| self.peers.get(node));
         let mut accused = accusers.flat_map(|peer| &peer.suspects);
         accused.any(|&node| self.verdict(node) == Verdict::Reachable && self.is_reachable(node))
     }

@@ -88,7 +88,7 @@ impl Detector {
         }
         distances.cycles.push_back((cycle, now));
         (distances.longest_ms, distances.longest_settled_ms) = (0, 0);
-        for peer in self.peer_states.values() {
+        for peer in self.peers.values() {
             let estimate_ms = peer.round_trip.estimate_ms().unwrap_or(0);
             distances.longest_ms = distances.longest_ms.max(estimate_ms);
             if peer.round_trip.is_settled() {
@@ -107,7 +107,7 @@ impl Detector {
         if self.distances.longest_ms < DISTANT_MS {
             return 0;
         }
-        let peer = self.peer_states.get(&node);
+        let peer = self.peers.get(&node);
         let measured = peer.and_then(|it| it.round_trip.estimate_ms());
         allowance_for(measured.unwrap_or(self.distances.longest_ms))
     }

@@ -2,8 +2,8 @@
 
 use std::cmp::Reverse;
 
-use super::decision::Decisions;
-use super::region_delay::{is_preferred_neighbour, waits_for_region};
+use super::Leader;
+use super::region_delay::{awaits_other_region, is_preferred_neighbour, waits_for_region};
 use crate::failover::context::is_recent;
 use crate::failover::standing::Gap;
 use crate::failover::waiting::awaits_better_copy;
@@ -15,9 +15,9 @@ use crate::topology::{AckMode, Shard};
 /// A node that runs sends its next heartbeat within this time, also in a large cluster.
 const OVERDUE_MS: u64 = 300;
 
-impl Decisions {
+impl Leader {
     /// Returns the replica to promote, or `None` if the shard must wait.
-    pub(super) fn candidate(
+    pub(in crate::failover) fn candidate(
         &self,
         id: ShardId,
         primary: NodeId,
@@ -100,8 +100,24 @@ impl Decisions {
         served_at.saturating_sub(linked_at) > cx.local.settings().replica_validity_ms()
     }
 
+    /// Explains why a failed primary has no successor yet, if that wait ends by itself.
+    pub(in crate::failover) fn limited_wait(
+        &self,
+        shard: &Shard,
+        cx: &Context<'_>,
+    ) -> Option<&'static str> {
+        if !self.is_wait_limited(shard, cx) {
+            return None;
+        }
+        Some(if awaits_other_region(shard.primary, cx) {
+            "no node in the primary's region can take over; another region does by itself after cluster-region-failover-delay"
+        } else {
+            "an absent member may have more data; a replica takes over by itself after cluster-return-timeout"
+        })
+    }
+
     /// Returns whether the shard has an eligible replica, which serves when the wait for a better copy ends.
-    pub(super) fn is_wait_limited(&self, shard: &Shard, cx: &Context<'_>) -> bool {
+    fn is_wait_limited(&self, shard: &Shard, cx: &Context<'_>) -> bool {
         let id = cx.local.shard_of_primary(shard.primary);
         let mut replicas = id.into_iter().flat_map(|id| cx.local.replicas(id));
         cx.local.can_lose_voter()

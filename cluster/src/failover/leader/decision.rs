@@ -14,9 +14,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::Leader;
 use super::candidate::has_outlived_primary;
 use super::process_exit::is_stream_in_flight;
-use super::recency::Recency;
 use super::region_delay::waits_for_region;
 use crate::failover::voter::ATTEMPT_MS;
 use crate::failover::waiting::is_overdue;
@@ -31,7 +31,7 @@ const PROPOSAL_MS: u64 = 1000;
 
 /// The leader's side: a shard whose primary has failed.
 #[derive(Debug)]
-struct FailedShard {
+pub(super) struct FailedShard {
     fence: Fence,
     started_at: u64,
     requested_at: u64,
@@ -43,54 +43,32 @@ struct FailedShard {
     proposed_at: Option<u64>,
 }
 
-/// The failovers that this node is running as Raft leader.
-#[derive(Debug, Default)]
-pub(super) struct Decisions {
-    failovers: BTreeMap<ShardId, FailedShard>,
-    /// Number of fencing attempts started.
-    attempts: u64,
-    /// When this node became responsible for failovers.
-    leader_since: Option<u64>,
-    /// Set when an input of the decisions has changed.
-    needs_check: bool,
-    pub(super) recency: Recency,
+impl FailedShard {
+    /// Sends the fence to the voters that have not acknowledged it.
+    fn send_fences(&mut self, now: u64, local: &mut LocalView) {
+        if now < self.requested_at + RETRY_MS || self.proposed_at.is_some() {
+            return;
+        }
+        self.requested_at = now;
+        for voter in Vec::from_iter(local.voters()) {
+            if ![local.id(), self.fence.primary].contains(&voter) && !self.fenced.contains(&voter) {
+                local.send(voter, Message::Fence(self.fence));
+            }
+        }
+    }
 }
 
-impl Decisions {
-    /// Returns whether a failover of the shard is in progress.
-    pub(super) fn is_failing_over(&self, shard: ShardId) -> bool {
-        self.failovers.contains_key(&shard)
-    }
-
-    /// Sends the fence to the voters that have not acknowledged it.
-    fn send_fences(&mut self, shard: ShardId, now: u64, local: &mut LocalView) {
-        let Some(failover) = self.failovers.get_mut(&shard) else {
-            return;
-        };
-        if now < failover.requested_at + RETRY_MS || failover.proposed_at.is_some() {
-            return;
-        }
-        failover.requested_at = now;
-        let fence = failover.fence;
-        let is_pending = |voter: &NodeId| {
-            ![local.id(), fence.primary].contains(voter) && !failover.fenced.contains(voter)
-        };
-        let requested: Vec<NodeId> = local.voters().filter(is_pending).collect();
-        for voter in requested {
-            local.send(voter, Message::Fence(fence));
-        }
-    }
-
-    pub(super) fn request_check(&mut self) {
+impl Leader {
+    pub(in crate::failover) fn request_check(&mut self) {
         self.needs_check = true;
     }
 
     /// A heartbeat can bring the report that a running failover waits for.
-    pub(super) fn on_heartbeat(&mut self) {
+    pub(in crate::failover) fn on_heartbeat(&mut self) {
         self.needs_check |= !self.failovers.is_empty();
     }
 
-    pub(super) fn on_fenced(&mut self, sender: NodeId, fenced: Fenced, now: u64) {
+    pub(in crate::failover) fn on_fenced(&mut self, sender: NodeId, fenced: Fenced, now: u64) {
         let Fenced { fence, silence_ms } = fenced;
         let mut failovers = self.failovers.values_mut();
         let failover = failovers.find(|failover| {
@@ -103,7 +81,8 @@ impl Decisions {
         }
     }
 
-    pub(super) fn check(&mut self, voter: &mut Voter, cx: &mut Context<'_>) {
+    /// Advances the failovers, if a check is due. This node's own voter gets its fences without a message.
+    pub(in crate::failover) fn check_failovers(&mut self, voter: &mut Voter, cx: &mut Context<'_>) {
         if !std::mem::take(&mut self.needs_check) {
             return;
         }
@@ -122,8 +101,8 @@ impl Decisions {
                 release(failover.fence, voter, cx.local);
             }
         }
-        for (shard, shard_state) in &due {
-            self.advance_failover(*shard, shard_state, voter, cx);
+        for (&id, shard) in &due {
+            self.advance_failover(id, shard, voter, cx);
         }
     }
 
@@ -152,25 +131,24 @@ impl Decisions {
 
     fn advance_failover(
         &mut self,
-        shard: ShardId,
-        shard_state: &Shard,
+        id: ShardId,
+        shard: &Shard,
         voter: &mut Voter,
         cx: &mut Context<'_>,
     ) {
         let now = cx.now;
-        let primary = shard_state.primary;
+        let primary = shard.primary;
         let is_expired = |failover: &FailedShard| match failover.proposed_at {
             Some(at) => now >= at + PROPOSAL_MS,
             None => now >= failover.started_at + ATTEMPT_MS,
         };
-        let failover = self.failovers.get(&shard);
-        if failover.is_none_or(is_expired) {
-            self.start_fencing_attempt(shard, shard_state, voter, cx);
+        if self.failovers.get(&id).is_none_or(is_expired) {
+            self.start_fencing_attempt(id, shard, voter, cx);
         }
-        self.send_fences(shard, now, cx.local);
-        let Some(failover) = self.failovers.get(&shard) else {
+        let Some(failover) = self.failovers.get_mut(&id) else {
             return;
         };
+        failover.send_fences(now, cx.local);
         let is_fenced = cx.local.log().is_some_and(|log_view| {
             log_view
                 .voter_sets
@@ -181,19 +159,18 @@ impl Decisions {
             return;
         }
         let (started_at, fence) = (failover.started_at, failover.fence);
-        let reason = self.failover_reason(shard, shard_state, cx);
-        if let Some(failover) = self.failovers.get_mut(&shard)
-            && !std::mem::replace(&mut failover.is_logged, true)
-        {
-            cx.local.log_step(Stage::Fenced, shard, primary, reason);
+        let was_logged = std::mem::replace(&mut failover.is_logged, true);
+        let reason = self.failover_reason(id, shard, cx);
+        if !was_logged {
+            cx.local.log_step(Stage::Fenced, id, primary, reason);
         }
         let has_failed = cx.detector.verdict(primary) == Verdict::Failed;
-        let last_seen_at = self.last_seen_at(shard, primary, cx).min(started_at);
-        let is_in_flight = has_failed && is_stream_in_flight(shard, last_seen_at, cx);
+        let last_seen_at = self.last_seen_at(id, primary, cx).min(started_at);
+        let is_in_flight = has_failed && is_stream_in_flight(id, last_seen_at, cx);
         if !cx.are_voters_settled || is_in_flight {
             return;
         }
-        let Some(candidate) = self.candidate(shard, primary, cx) else {
+        let Some(candidate) = self.candidate(id, primary, cx) else {
             return;
         };
         // The candidate may have failed together with the primary. Its promotion would stop an async shard, because no
@@ -206,34 +183,31 @@ impl Decisions {
             return;
         }
         assert!(
-            (fence.primary, fence.epoch) == (primary, shard_state.epoch)
-                && now < started_at + ATTEMPT_MS,
+            (fence.primary, fence.epoch) == (primary, shard.epoch) && now < started_at + ATTEMPT_MS,
             "a promotion relies on a fence of this primary and epoch whose promises still hold"
         );
-        assert_may_succeed(shard_state, candidate, cx);
-        let epoch = shard_state.epoch;
-        cx.local.promote(shard, epoch, candidate, reason);
-        if let Some(failover) = self.failovers.get_mut(&shard) {
+        assert_may_succeed(shard, candidate, cx);
+        cx.local.promote(id, shard.epoch, candidate, reason);
+        if let Some(failover) = self.failovers.get_mut(&id) {
             failover.proposed_at = Some(now);
         }
     }
 
-    /// Starts a fencing attempt.
     fn start_fencing_attempt(
         &mut self,
-        shard: ShardId,
-        shard_state: &Shard,
+        id: ShardId,
+        shard: &Shard,
         voter: &mut Voter,
         cx: &mut Context<'_>,
     ) {
         let now = cx.now;
         self.attempts += 1;
         let fence = Fence {
-            primary: shard_state.primary,
-            epoch: shard_state.epoch,
+            primary: shard.primary,
+            epoch: shard.epoch,
             attempt: cx.local.seq_no(self.attempts),
         };
-        let before = self.failovers.get(&shard);
+        let before = self.failovers.get(&id);
         let is_logged = before.is_some_and(|before| before.is_logged);
         let failover = FailedShard {
             fence,
@@ -244,8 +218,8 @@ impl Decisions {
             last_seen_at: 0,
             proposed_at: None,
         };
-        self.failovers.insert(shard, failover);
-        voter.on_fence(cx.local.id(), fence, now, cx.local);
+        self.failovers.insert(id, failover);
+        voter.on_fence(cx.local.id(), fence, cx);
         for fenced in voter.check_fences(cx) {
             self.on_fenced(cx.local.id(), fenced, now);
         }

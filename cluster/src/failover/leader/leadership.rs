@@ -4,7 +4,7 @@
 //! nothing: a durable primary could not take a lost replica out of its in-sync set, and an async one could not mark it as
 //! stale. A voter that reaches both sides, such as a witness in a third place, serves all of them.
 
-use crate::failover::{Context, Effect};
+use crate::failover::{Context, Effect, Leader};
 use crate::id::NodeId;
 use crate::view::Verdict;
 
@@ -14,12 +14,6 @@ const PARTIAL_CUT_MS: u64 = 300;
 /// Interval between attempts. The leader appends no entry during one.
 const TRANSFER_MS: u64 = 2000;
 
-/// This node's pace of transfers.
-#[derive(Debug, Default)]
-pub(super) struct Leadership {
-    next_transfer_at: u64,
-}
-
 /// The members that a voter cannot reach although a quorum can. Fewer is better, and primaries count first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Unreached {
@@ -27,8 +21,8 @@ struct Unreached {
     members: usize,
 }
 
-impl Leadership {
-    pub(super) fn check(&mut self, cx: &mut Context<'_>) {
+impl Leader {
+    pub(in crate::failover) fn check_leadership(&mut self, cx: &mut Context<'_>) {
         let now = cx.now;
         if !cx.local.runs_failovers() || now < self.next_transfer_at {
             return;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::decision::Decisions;
+use super::Leader;
 use crate::failover::{Context, Stage};
 use crate::id::{NodeId, ShardId};
 use crate::topology::{Change, Role, Shard};
@@ -25,23 +25,23 @@ pub(super) struct ReplicaMigrations {
     proposed_at: Option<u64>,
 }
 
-impl ReplicaMigrations {
-    pub(super) fn check(&mut self, decisions: &Decisions, cx: &mut Context<'_>) {
+impl Leader {
+    pub(in crate::failover) fn check_orphans(&mut self, cx: &mut Context<'_>) {
         let now = cx.now;
-        let orphans = orphans(decisions, cx);
-        let since = std::mem::take(&mut self.orphaned);
+        let orphans = orphans(self, cx);
+        let since = std::mem::take(&mut self.orphans.orphaned);
         let since = |shard: ShardId| since.get(&shard).copied().unwrap_or(now);
         let orphans = orphans.into_iter().map(|shard| (shard, since(shard)));
-        self.orphaned = orphans.collect();
+        self.orphans.orphaned = orphans.collect();
         let is_busy = |at: u64| now < at + COOLDOWN_MS;
-        if self.proposed_at.is_some_and(is_busy) {
+        if self.orphans.proposed_at.is_some_and(is_busy) {
             return;
         }
-        let mut orphaned = self.orphaned.iter();
+        let mut orphaned = self.orphans.orphaned.iter();
         let due = orphaned.find(|(_, since)| now >= *since + DELAY_MS);
         let Some((&orphan, _)) = due else { return };
-        if let Some((node, primary)) = pick_migration(orphan, decisions, cx) {
-            self.proposed_at = Some(now);
+        if let Some((node, primary)) = pick_migration(orphan, self, cx) {
+            self.orphans.proposed_at = Some(now);
             let reason = "the shard has no working replica";
             cx.local
                 .log_step(Stage::ReplicaMigration, orphan, node, reason);
@@ -52,7 +52,7 @@ impl ReplicaMigrations {
 }
 
 /// Returns the shards with slots and a reachable primary whose replicas have all failed.
-fn orphans(decisions: &Decisions, cx: &Context<'_>) -> Vec<ShardId> {
+fn orphans(leader: &Leader, cx: &Context<'_>) -> Vec<ShardId> {
     let is_enabled = cx.local.is_leader() && cx.local.settings().migration_barrier.is_some();
     let Some(topology) = cx.local.topology().filter(|_| is_enabled) else {
         return Vec::new();
@@ -63,7 +63,7 @@ fn orphans(decisions: &Decisions, cx: &Context<'_>) -> Vec<ShardId> {
         let has_replicas = topology.replicas(id).next().is_some();
         !shard.slots.is_empty()
             && has_replicas
-            && is_stable(id, shard, decisions, cx)
+            && is_stable(id, shard, leader, cx)
             && replicas.all(has_failed)
     };
     let shards = topology.shards().iter();
@@ -71,16 +71,12 @@ fn orphans(decisions: &Decisions, cx: &Context<'_>) -> Vec<ShardId> {
 }
 
 /// Returns whether the shard's primary is reachable and no failover is in progress.
-fn is_stable(id: ShardId, shard: &Shard, decisions: &Decisions, cx: &Context<'_>) -> bool {
-    cx.detector.verdict(shard.primary) == Verdict::Reachable && !decisions.is_failing_over(id)
+fn is_stable(id: ShardId, shard: &Shard, leader: &Leader, cx: &Context<'_>) -> bool {
+    cx.detector.verdict(shard.primary) == Verdict::Reachable && !leader.failovers.contains_key(&id)
 }
 
 /// Returns the replica to move and its new primary.
-fn pick_migration(
-    orphan: ShardId,
-    decisions: &Decisions,
-    cx: &Context<'_>,
-) -> Option<(NodeId, NodeId)> {
+fn pick_migration(orphan: ShardId, leader: &Leader, cx: &Context<'_>) -> Option<(NodeId, NodeId)> {
     let barrier = cx.local.settings().migration_barrier?;
     let topology = cx.local.topology()?;
     let primary = cx.local.shard(orphan)?.primary;
@@ -91,7 +87,7 @@ fn pick_migration(
             .collect()
     };
     let donors = topology.shards().iter();
-    let donors = donors.filter(|(id, shard)| is_stable(**id, shard, decisions, cx));
+    let donors = donors.filter(|(id, shard)| is_stable(**id, shard, leader, cx));
     let donors = donors.map(|(&id, _)| working(id));
     let most = donors.max_by_key(Vec::len)?;
     let is_enough = u32::try_from(most.len()).is_ok_and(|count| count > barrier);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::orphans::is_healthy_replica;
 use super::region_delay::is_in_lost_region;
-use crate::failover::{Context, Effect, LocalView, Message, Now};
+use crate::failover::{Context, Effect, Leader, LocalView, Message, Now};
 use crate::id::NodeId;
 use crate::location::Location;
 use crate::planner::{self, Health, NodeFacts};
@@ -36,11 +36,64 @@ pub(super) struct Planning {
     proposed: Option<(PlanBasis, u64)>,
 }
 
-impl Planning {
-    pub(super) fn set_write_quorum(&mut self, node: NodeId, nodes: usize) {
-        self.write_quorums.insert(node, nodes);
+impl Leader {
+    pub(in crate::failover) fn set_write_quorum(&mut self, node: NodeId, nodes: usize) {
+        self.planning.write_quorums.insert(node, nodes);
     }
 
+    /// Returns the replicas that should take over from their draining primaries.
+    pub(in crate::failover) fn run_planner(
+        &mut self,
+        now: Now,
+        cx: &mut Context<'_>,
+    ) -> Vec<NodeId> {
+        let is_due = now.ms >= self.planning.next_run_at;
+        let Some(view) = cx.local.log().filter(|_| is_due) else {
+            return Vec::new();
+        };
+        let topology = view.topology.clone();
+        let Some(goal) = topology.goal() else {
+            self.planning.stop();
+            return Vec::new();
+        };
+        self.planning.next_run_at = now.ms + INTERVAL_MS;
+        if let Some(leader) = view.leader.filter(|&it| it != cx.local.id())
+            && misses_replica(cx)
+        {
+            let message = Message::WriteQuorum(cx.local.settings().write_quorum());
+            cx.local.send(leader, message);
+        }
+        if !self.planning.prepare(&topology, cx.local, now.ms) {
+            return Vec::new();
+        }
+        let mut plan = self.planning.plan(&topology, goal, now, cx);
+        if goal.is_paused {
+            plan = planner::Plan {
+                report: plan.report,
+                ..planner::Plan::default()
+            };
+        }
+        if !plan.steps.is_empty() || plan.report != goal.report {
+            let basis = topology.plan_basis();
+            self.planning.proposed = Some((basis, now.ms));
+            let change = GoalChange::Advance {
+                basis,
+                steps: plan.steps,
+                report: plan.report,
+            };
+            cx.local.propose(Change::Goal {
+                change,
+                at_ms: now.unix_ms,
+            });
+        }
+        for node in plan.removals.into_iter().take(REMOVALS_MAX) {
+            cx.local.emit(Effect::Remove(node));
+        }
+        plan.promotions
+    }
+}
+
+impl Planning {
     fn stop(&mut self) {
         self.leader_since = None;
         self.roles.clear();
@@ -62,61 +115,13 @@ impl Planning {
                 .filter(|(known, _)| known.shard() == role.shard());
             Some((node, (role, known.map_or(now, |&(_, since)| since))))
         });
-        let roles: BTreeMap<_, _> = roles.collect();
+        self.roles = roles.collect();
         self.write_quorums
-            .retain(|node, _| roles.contains_key(node));
-        self.roles = roles;
+            .retain(|node, _| self.roles.contains_key(node));
         let is_waiting = self
             .proposed
             .is_some_and(|(basis, at)| basis == topology.plan_basis() && now < at + RETRY_MS);
         now >= *self.leader_since.get_or_insert(now) + SETTLE_MS && !is_waiting
-    }
-
-    /// Returns the replicas that should take over from their draining primaries.
-    pub(super) fn run(&mut self, now: Now, cx: &mut Context<'_>) -> Vec<NodeId> {
-        let is_due = now.ms >= self.next_run_at;
-        let Some(view) = cx.local.log().filter(|_| is_due) else {
-            return Vec::new();
-        };
-        let topology = view.topology.clone();
-        let Some(goal) = topology.goal() else {
-            self.stop();
-            return Vec::new();
-        };
-        self.next_run_at = now.ms + INTERVAL_MS;
-        if let Some(leader) = view.leader.filter(|&it| it != cx.local.id())
-            && misses_replica(cx)
-        {
-            let message = Message::WriteQuorum(cx.local.settings().write_quorum());
-            cx.local.send(leader, message);
-        }
-        if !self.prepare(&topology, cx.local, now.ms) {
-            return Vec::new();
-        }
-        let mut plan = self.plan(&topology, goal, now, cx);
-        if goal.is_paused {
-            plan = planner::Plan {
-                report: plan.report,
-                ..planner::Plan::default()
-            };
-        }
-        if !plan.steps.is_empty() || plan.report != goal.report {
-            let basis = topology.plan_basis();
-            self.proposed = Some((basis, now.ms));
-            let change = GoalChange::Advance {
-                basis,
-                steps: plan.steps,
-                report: plan.report,
-            };
-            cx.local.propose(Change::Goal {
-                change,
-                at_ms: now.unix_ms,
-            });
-        }
-        for node in plan.removals.into_iter().take(REMOVALS_MAX) {
-            cx.local.emit(Effect::Remove(node));
-        }
-        plan.promotions
     }
 
     fn plan(

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::failover::{Context, DataState, Position};
+use crate::failover::{Context, DataState, Leader, Position};
 use crate::id::{NodeId, ShardId};
 use crate::slot::SlotSet;
 use crate::topology::{AckMode, Shard};
@@ -63,13 +63,13 @@ impl ShardRecency {
     }
 }
 
-impl Recency {
-    pub(super) fn sample(&mut self, cx: &Context<'_>) {
-        if cx.now < self.next_sample_at || !cx.local.has_regions() {
+impl Leader {
+    pub(in crate::failover) fn sample_recency(&mut self, cx: &Context<'_>) {
+        if cx.now < self.recency.next_sample_at || !cx.local.has_regions() {
             return;
         }
-        self.next_sample_at = cx.now + SAMPLE_INTERVAL_MS;
-        let mut before = std::mem::take(&mut self.shards);
+        self.recency.next_sample_at = cx.now + SAMPLE_INTERVAL_MS;
+        let mut before = std::mem::take(&mut self.recency.shards);
         let Some(log_view) = cx.local.log() else {
             return;
         };
@@ -92,10 +92,12 @@ impl Recency {
                     }
                 }
             }
-            self.shards.insert(id, record);
+            self.recency.shards.insert(id, record);
         }
     }
+}
 
+impl Recency {
     /// Returns the latest time at which the primary is known to have had no more than the replica has in `data`.
     pub(super) fn current_at(
         &self,

@@ -95,11 +95,8 @@ fn may_be_reconnecting(primary: NodeId, neighbour: NodeId, cx: &Context<'_>) -> 
 
 /// Whether all members in the node's region have failed. That is an outage, after which they are expected back.
 pub(super) fn is_in_lost_region(node: NodeId, cx: &Context<'_>) -> bool {
-    let Some(topology) = cx
-        .local
-        .topology()
-        .filter(|_| !cx.local.region(node).is_empty())
-    else {
+    let has_region = !cx.local.region(node).is_empty();
+    let Some(topology) = cx.local.topology().filter(|_| has_region) else {
         return false;
     };
     let members = topology.members().keys().copied();

@@ -6,7 +6,7 @@
 
 use super::orphans::is_healthy_replica;
 use super::region_delay::is_in_lost_region;
-use crate::failover::{Context, Effect, ShardSize, Stage};
+use crate::failover::{Context, Effect, Leader, ShardSize, Stage};
 use crate::id::{NodeId, ShardId};
 use crate::topology::{Change, CopiesUpdate, GroupSize, Role, Topology};
 use crate::view::Verdict;
@@ -18,21 +18,16 @@ const PAUSE_MS: u64 = 500;
 /// The number of members, including witnesses (which hold no data), needed for automatic failover.
 const GROUP_MIN: usize = 3;
 
-/// The pace of the replacements.
-#[derive(Debug, Default)]
-pub(super) struct Replacement {
-    next_proposal_at: u64,
-}
-
-impl Replacement {
-    pub(super) fn check(&mut self, cx: &mut Context<'_>) {
+impl Leader {
+    pub(in crate::failover) fn replace_dead_members(&mut self, cx: &mut Context<'_>) {
         let now = cx.now;
-        let is_due = cx.local.is_leader() && cx.local.is_current() && now >= self.next_proposal_at;
+        let is_due =
+            cx.local.is_leader() && cx.local.is_current() && now >= self.next_replacement_at;
         let Some(topology) = cx.local.topology().filter(|_| is_due).cloned() else {
             return;
         };
         if let Some(change) = size_to_record(&topology, cx) {
-            self.next_proposal_at = now + PAUSE_MS;
+            self.next_replacement_at = now + PAUSE_MS;
             return cx.local.propose(change);
         }
         let failed: Vec<(NodeId, u64)> = cx.detector.failed(now).collect();
@@ -41,11 +36,8 @@ impl Replacement {
                 let reason = "it replaces a dead member";
                 cx.local
                     .log_step(Stage::ReplicaMigration, shard, spare, reason);
-                let primary = topology.shards()[&shard].primary;
-                cx.local.propose(Change::Replicate {
-                    node: spare,
-                    primary,
-                });
+                let (node, primary) = (spare, topology.shards()[&shard].primary);
+                cx.local.propose(Change::Replicate { node, primary });
             } else if is_replaced(&topology, node, failed_ms, cx) {
                 match shortage_to_record(&topology, cx) {
                     Some(change) => cx.local.propose(change),
@@ -54,7 +46,7 @@ impl Replacement {
             } else {
                 continue;
             }
-            self.next_proposal_at = now + PAUSE_MS;
+            self.next_replacement_at = now + PAUSE_MS;
             return;
         }
     }
@@ -70,12 +62,9 @@ fn size_to_record(topology: &Topology, cx: &Context<'_>) -> Option<Change> {
     let (shard, recorded) = group_size(topology, cx)?;
     let members = topology.members().len();
     // No timeout makes a group smaller than the minimum, so most groups need no record.
+    let recorded_members = if members > GROUP_MIN { members } else { 0 };
     let size = GroupSize {
-        members: if members > GROUP_MIN {
-            members as u64
-        } else {
-            0
-        },
+        members: recorded_members as u64,
         is_short: false,
     };
     let is_still_short = recorded.is_short && (members as u64) < recorded.members;

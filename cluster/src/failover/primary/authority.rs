@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::Primary;
 use super::restart::Restart;
 use super::step_down::Health;
 use crate::failover::{
-    Claim, Context, DataState, Detector, Effect, FailoverHistory, LEASE_MAX_MS, LEASE_MS,
-    LocalView, PING_MS, Position, Priority, Stage,
+    Claim, Context, DataState, Detector, Effect, LEASE_MAX_MS, LEASE_MS, LocalView, PING_MS,
+    Position, Priority, Stage,
 };
 use crate::id::{NodeId, ShardId};
 use crate::planted::Bug;
@@ -100,11 +101,11 @@ struct PrimaryState {
 }
 
 impl PrimaryState {
-    fn new(shard: ShardId, cycle_before: u64, now: u64) -> PrimaryState {
+    fn new(shard: ShardId, cx: &Context<'_>) -> PrimaryState {
         PrimaryState {
             shard,
-            started_at: now,
-            cycle_before,
+            started_at: cx.now,
+            cycle_before: cx.local.seq().number,
             cycles: VecDeque::new(),
             claimed_at: 0,
             granted: BTreeMap::new(),
@@ -153,25 +154,18 @@ impl Lease {
         self.authority.is_valid(now)
     }
 
-    /// Handles the promotion of a switchover that had timed out. An async pair's former primary may have written since.
-    pub(super) fn on_late_promotion(&mut self, local: &LocalView) {
-        if local.is_in_every_quorum() && !local.is_durable() {
-            self.restart.verify_again(local);
-        }
-    }
-
     /// Updates the primary state. Returns whether the lease claim has changed.
     pub(super) fn update_role(&mut self, health: &Health, cx: &mut Context<'_>) -> bool {
-        let (now, local, detector) = (cx.now, &mut *cx.local, cx.detector);
-        let own_shard = local.primary_shard();
+        let own_shard = cx.local.primary_shard();
         let before = self.state.as_ref().map(|state| state.shard);
         if own_shard != before {
-            self.state = own_shard.map(|shard| PrimaryState::new(shard, local.seq().number, now));
+            self.state = own_shard.map(|shard| PrimaryState::new(shard, cx));
         }
-        let serves_alone = self.serves_alone(local, detector);
-        if let Some((shard, replica)) = self.restart.verify(serves_alone, local, detector) {
-            self.yield_to(shard, replica, now, local, detector);
+        let serves_alone = self.serves_alone(cx.local, cx.detector);
+        if let Some((shard, replica)) = self.restart.verify(serves_alone, cx) {
+            self.yield_to(shard, replica, cx);
         }
+        let local = &mut *cx.local;
         if cx.history.has_taken_over() || self.awaits_data_of_empty_shard(local) {
             self.accept_own_data(local);
         }
@@ -200,7 +194,7 @@ impl Lease {
             state.granted.clear();
             state.cycles.clear();
         }
-        self.warn_if_waiting(now, local);
+        self.warn_if_waiting(cx.now, local);
         own_shard != before || previous.is_some() != blocked_by.is_some()
     }
 
@@ -238,21 +232,15 @@ impl Lease {
     }
 
     /// Proposes the promotion of a replica that has more data, unless this primary serves.
-    pub(super) fn yield_to(
-        &mut self,
-        shard: ShardId,
-        replica: NodeId,
-        now: u64,
-        local: &mut LocalView,
-        detector: &Detector,
-    ) {
+    pub(super) fn yield_to(&mut self, shard: ShardId, replica: NodeId, cx: &mut Context<'_>) {
+        let (now, local) = (cx.now, &*cx.local);
         assert!(
             local.primary_shard() == Some(shard)
                 && local.role(replica) == Some(Role::Replica(shard)),
             "without a fence, only a shard's primary promotes one of its replicas"
         );
-        if detector.is_responsive(replica, now) && !self.authority.is_valid(now) {
-            self.restart.yield_to(shard, replica, now, local);
+        if cx.detector.is_responsive(replica, now) && !self.authority.is_valid(now) {
+            self.restart.yield_to(shard, replica, cx);
         }
     }
 
@@ -336,71 +324,15 @@ impl Lease {
         state.is_some_and(|state| state.blocked_by == Some(Reason::Incomplete) && !state.has_served)
     }
 
-    /// Returns the lease claim to include in pings.
-    pub(super) fn claim(&self, local: &LocalView, history: &FailoverHistory) -> Option<Claim> {
-        let state = self.state.as_ref()?;
-        let log_view = local.log()?;
-        let last_failover = history.latest(state.shard);
-        state.blocked_by.is_none().then(|| Claim {
-            shard: state.shard,
-            voters: log_view.voter_sets.pending.iter().copied().collect(),
-            last_failover: last_failover.filter(|record| record.to == local.id()),
-        })
-    }
-
-    /// Records the send time of a ping cycle that claims the lease.
-    pub(super) fn record_cycle(&mut self, now: u64, local: &LocalView) {
-        let number = local.seq().number;
-        if let Some(state) = &mut self.state
-            && state.blocked_by.is_none()
-        {
-            state.claimed_at = now;
-            state.cycles.push_back((number, now));
-            let surplus = state.cycles.len().saturating_sub(CYCLES_MAX);
-            state.cycles.drain(..surplus);
-        }
-    }
-
     /// Returns when this primary last claimed its lease, or 0 if it has not.
     pub(super) fn claimed_at(&self) -> u64 {
         self.state.as_ref().map_or(0, |state| state.claimed_at)
-    }
-
-    /// Records that a voter granted the claim in ping cycle `number`, for `length_ms`.
-    pub(super) fn record_grant(&mut self, voter: NodeId, number: u64, length_ms: u64) {
-        let Some(state) = &mut self.state else {
-            return;
-        };
-        let cycle = state.cycles.iter().find(|&&(cycle, _)| cycle == number);
-        if let Some(&(_, sent_at)) = cycle {
-            let granted = state.granted.entry(voter).or_default();
-            *granted = (sent_at + length_ms).max(*granted);
-        }
     }
 
     /// If this node is a primary that cannot claim its lease, returns when it became the primary.
     pub(super) fn blocked_primary_since(&self) -> Option<u64> {
         let state = self.state.as_ref()?;
         state.blocked_by.map(|_| state.started_at)
-    }
-
-    /// Returns the interval between ping cycles.
-    pub(super) fn ping_interval(&self, now: u64, local: &LocalView, detector: &Detector) -> u64 {
-        if detector.spares_voters(local) {
-            // A replica that does not vote already pings less often.
-            let shard = self.state.as_ref().map(|state| state.shard);
-            let is_frequent =
-                local.is_voter(local.id()) || shard.is_some_and(|shard| local.holds_data(shard));
-            return PING_MS * if is_frequent { 2 } else { 1 };
-        }
-        let is_eager = |state: &PrimaryState| {
-            let is_new = now < state.started_at + EAGER_MS;
-            is_new && state.blocked_by.is_none() && !self.authority.is_valid(now)
-        };
-        match self.state.as_ref().is_some_and(is_eager) {
-            true => EAGER_PING_MS,
-            false => PING_MS,
-        }
     }
 
     fn compute_authority(&self, cx: &Context<'_>) -> Authority {
@@ -490,5 +422,62 @@ impl Lease {
                 || Bug::IncompletePrimary.is_planted(),
             "a primary serves incomplete data only once no better copy is expected"
         );
+    }
+}
+
+impl Primary {
+    /// Handles the promotion of a switchover that had timed out. An async pair's former primary may have written since.
+    pub(in crate::failover) fn on_late_promotion(&mut self, local: &LocalView) {
+        if local.is_in_every_quorum() && !local.is_durable() {
+            self.lease.restart.verify_again(local);
+        }
+    }
+
+    /// Records the start of a ping cycle, and returns the claim that its pings carry.
+    pub(in crate::failover) fn start_cycle(&mut self, cx: &Context<'_>) -> Option<Claim> {
+        let state = self.lease.state.as_mut();
+        let state = state.filter(|it| it.blocked_by.is_none())?;
+        state.claimed_at = cx.now;
+        state.cycles.push_back((cx.local.seq().number, cx.now));
+        let surplus = state.cycles.len().saturating_sub(CYCLES_MAX);
+        state.cycles.drain(..surplus);
+        let last_failover = cx.history.latest(state.shard);
+        Some(Claim {
+            shard: state.shard,
+            voters: cx.local.log()?.voter_sets.pending.iter().copied().collect(),
+            last_failover: last_failover.filter(|record| record.to == cx.local.id()),
+        })
+    }
+
+    /// Records that a voter granted the claim in ping cycle `number`, for `length_ms`.
+    pub(in crate::failover) fn record_grant(&mut self, voter: NodeId, number: u64, length_ms: u64) {
+        let Some(state) = &mut self.lease.state else {
+            return;
+        };
+        let cycle = state.cycles.iter().find(|&&(cycle, _)| cycle == number);
+        if let Some(&(_, sent_at)) = cycle {
+            let granted = state.granted.entry(voter).or_default();
+            *granted = (sent_at + length_ms).max(*granted);
+        }
+    }
+
+    /// Returns the interval between ping cycles.
+    pub(in crate::failover) fn ping_interval(&self, cx: &Context<'_>) -> u64 {
+        let (now, local) = (cx.now, &*cx.local);
+        if cx.detector.spares_voters(local) {
+            // A replica that does not vote already pings less often.
+            let shard = self.lease.state.as_ref().map(|state| state.shard);
+            let is_frequent =
+                local.is_voter(local.id()) || shard.is_some_and(|shard| local.holds_data(shard));
+            return PING_MS * if is_frequent { 2 } else { 1 };
+        }
+        let is_eager = |state: &PrimaryState| {
+            let is_new = now < state.started_at + EAGER_MS;
+            is_new && state.blocked_by.is_none() && !self.lease.authority.is_valid(now)
+        };
+        match self.lease.state.as_ref().is_some_and(is_eager) {
+            true => EAGER_PING_MS,
+            false => PING_MS,
+        }
     }
 }

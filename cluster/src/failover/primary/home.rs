@@ -16,7 +16,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::pause::WritePause;
+use super::Primary;
 use crate::failover::context::is_recent;
 use crate::failover::{Cause, Context, DataState, Message, MoveHome};
 use crate::id::{NodeId, ShardId};
@@ -87,42 +87,44 @@ impl Failures {
     }
 }
 
-impl Home {
+impl Primary {
     /// Handles an operator's change of the home region.
-    pub(super) fn order_move(&mut self) {
-        self.is_ordered = true;
-        self.failures = Failures::default();
-        self.ready.clear();
-        self.request_at = 0;
+    pub(in crate::failover) fn order_move_home(&mut self) {
+        self.home.is_ordered = true;
+        self.home.failures = Failures::default();
+        self.home.ready.clear();
+        self.home.request_at = 0;
     }
 
     /// Returns what this primary waits for before it moves home, or `None` if it is no primary away from home.
-    pub(super) fn wait(&self) -> Option<HomeWait> {
-        self.wait
+    pub(in crate::failover) fn home_wait(&self) -> Option<HomeWait> {
+        self.home.wait
     }
 
-    pub(super) fn check(&mut self, pause: &WritePause, cx: &mut Context<'_>) {
-        self.wait = None;
+    pub(in crate::failover) fn check_home(&mut self, cx: &mut Context<'_>) {
+        self.home.wait = None;
         let Some((id, primary)) = cx.local.shard_and_primary() else {
             return;
         };
         let is_primary = primary == cx.local.id();
-        self.has_been_replica |= !is_primary;
+        self.home.has_been_replica |= !is_primary;
         let is_away = cx.local.home_region().is_some() && !cx.local.is_at_home(primary);
         if !is_away {
-            self.is_ordered = false;
+            self.home.is_ordered = false;
         } else {
-            self.count_failures(id, cx);
+            self.home.count_failures(id, cx);
         }
         if is_away && is_primary && cx.local.holds_data(id) {
-            self.update_ready_replicas(id, cx);
-            self.wait = Some(self.move_home(id, pause, cx));
+            self.home.update_ready_replicas(id, cx);
+            self.home.wait = Some(self.home.move_home(id, self.is_pausing(), cx));
         } else {
-            self.ready.clear();
-            self.request_at = 0;
+            self.home.ready.clear();
+            self.home.request_at = 0;
         }
     }
+}
 
+impl Home {
     fn count_failures(&mut self, id: ShardId, cx: &Context<'_>) {
         // A primary that has stepped down, or has restarted at once, was never down for long.
         let last = cx.history.latest(id);
@@ -162,7 +164,7 @@ impl Home {
     }
 
     /// Sends the request if it is due.
-    fn move_home(&mut self, id: ShardId, pause: &WritePause, cx: &mut Context<'_>) -> HomeWait {
+    fn move_home(&mut self, id: ShardId, is_pausing: bool, cx: &mut Context<'_>) -> HomeWait {
         let now = cx.now;
         let is_new_shard = cx.local.seq().incarnation == 1 && !self.has_been_replica;
         let is_ordered = self.is_ordered || is_new_shard;
@@ -171,7 +173,7 @@ impl Home {
             Some(delay_ms) => self.failures.prolong(delay_ms, now),
             None => return HomeWait::Operator,
         };
-        if pause.is_active() {
+        if is_pausing {
             // If this node is still the primary after the pause, the switchover has failed.
             self.request_at = now + RETRY_MS;
             return HomeWait::Switchover;

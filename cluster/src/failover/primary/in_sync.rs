@@ -24,6 +24,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use super::Primary;
 use super::predecessor::Predecessor;
 use super::readmission::{Failure, Readmission};
 use super::retention::Retention;
@@ -121,7 +122,7 @@ struct Joining {
 }
 
 /// The in-flight `SetInSync` proposals for one epoch and revision.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Proposed {
     expected_epoch: u64,
     expected_revision: u64,
@@ -130,6 +131,48 @@ struct Proposed {
     replicas: BTreeSet<NodeId>,
     /// Whether async mode was proposed, which makes every replica promotable.
     is_async: bool,
+}
+
+impl Primary {
+    /// Handles an operator's choice of `ack-mode`.
+    pub(in crate::failover) fn request_mode(&mut self, mode: AckMode, local: &LocalView) {
+        let is_primary = local.primary_shard().is_some();
+        self.in_sync.wanted = (mode == AckMode::Durable || is_primary).then_some(mode);
+    }
+
+    /// Makes the promise of [`Retention`] to the primary, if the shard needs it.
+    pub(in crate::failover) fn promise_retention(
+        &mut self,
+        primary: NodeId,
+        local: &mut LocalView,
+    ) {
+        if let Some(retention) = Retention::new(local.id(), local) {
+            local.send(primary, Message::Retain(retention.revision));
+            self.in_sync.retention = Some(retention);
+        }
+    }
+
+    pub(in crate::failover) fn on_retention_promised(
+        &mut self,
+        from: NodeId,
+        revision: u64,
+        local: &mut LocalView,
+    ) {
+        if local.is_in_every_quorum() {
+            local.emit(Effect::Retained(from, revision));
+        }
+        if let Some(retention) = Retention::new(from, local)
+            && retention.revision == revision
+        {
+            self.in_sync.retention = Some(retention);
+        }
+    }
+
+    pub(in crate::failover) fn retain_former_primary(&mut self, cx: &mut Context<'_>) {
+        if let Some(retention) = &mut self.in_sync.retention {
+            retention.propose(cx.now, cx.local, cx.detector);
+        }
+    }
 }
 
 impl InSyncTracker {
@@ -146,34 +189,6 @@ impl InSyncTracker {
         self.wanted.unwrap_or(shard.ack_mode)
     }
 
-    /// Handles an operator's choice of `ack-mode`.
-    pub(super) fn request_mode(&mut self, mode: AckMode, local: &LocalView) {
-        let is_primary = local.primary_shard().is_some();
-        self.wanted = (mode == AckMode::Durable || is_primary).then_some(mode);
-    }
-
-    /// Makes the promise of [`Retention`] to the primary, if the shard needs it.
-    pub(super) fn promise_retention(&mut self, primary: NodeId, local: &mut LocalView) {
-        if let Some(retention) = Retention::new(local.id(), local) {
-            local.send(primary, Message::Retain(retention.revision));
-            self.retention = Some(retention);
-        }
-    }
-
-    pub(super) fn on_retention_promised(&mut self, from: NodeId, revision: u64, local: &LocalView) {
-        if let Some(retention) = Retention::new(from, local)
-            && retention.revision == revision
-        {
-            self.retention = Some(retention);
-        }
-    }
-
-    pub(super) fn retain_former_primary(&mut self, cx: &mut Context<'_>) {
-        if let Some(retention) = &mut self.retention {
-            retention.propose(cx.now, cx.local, cx.detector);
-        }
-    }
-
     /// Call this only if this primary has not served.
     pub(super) fn reinstate_predecessor(&mut self, now: u64, local: &mut LocalView) {
         if let Some(node) = self.predecessor.and_then(|it| it.to_reinstate(local)) {
@@ -187,15 +202,8 @@ impl InSyncTracker {
             && !state.awaits_proposal(now)
             && let Some(shard) = local.shard(state.shard)
         {
-            let update = InSync {
-                shard: state.shard,
-                expected_epoch: shard.epoch,
-                expected_revision: shard.revision,
-                ack_mode: shard.ack_mode,
-                replicas: shard.in_sync.iter().copied().chain([replica]).collect(),
-            };
-            state.record_proposal(&update, now);
-            local.propose(Change::SetInSync(update));
+            let replicas = shard.in_sync.iter().copied().chain([replica]).collect();
+            local.propose(state.record_proposal(shard, shard.ack_mode, replicas, now));
             self.update(now, local);
         }
     }
@@ -211,14 +219,10 @@ impl InSyncTracker {
     /// and forgotten during a partition never sees its demotion: it becomes the primary of an empty shard with the same ID.
     fn detect_own_removal(&mut self, own: Option<&(ShardId, Arc<Topology>)>) -> bool {
         let with_slots = own.filter(|(id, topology)| topology.holds_data(*id));
-        let before = std::mem::replace(
-            &mut self.cluster,
-            with_slots.map(|(_, topology)| topology.cluster),
-        );
-        with_slots.is_none()
-            && before
-                .zip(own)
-                .is_some_and(|(before, (_, topology))| before != topology.cluster)
+        let cluster = with_slots.map(|(_, topology)| topology.cluster);
+        let before = std::mem::replace(&mut self.cluster, cluster);
+        let after = own.map(|(_, topology)| topology.cluster);
+        cluster.is_none() && before.is_some() && after.is_some() && before != after
     }
 
     /// Makes replies wait for the committed in-sync set. Must run before other reactions to a log change.
@@ -308,9 +312,7 @@ impl InSyncTracker {
         let Some((id, topology)) = local.own_shard() else {
             return;
         };
-        let Some(shard) = topology.shards().get(&id) else {
-            return;
-        };
+        let shard = &topology.shards()[&id];
         let is_reachable = |replica| !detector.suspects_node(replica);
         let mode = self.mode(shard);
         let Some(state) = &mut self.state else {
@@ -349,15 +351,7 @@ impl InSyncTracker {
         let differs = mode != shard.ack_mode || replicas != shard.in_sync;
         let is_due = differs || is_refused || state.must_await_all(mode);
         if is_due && !state.awaits_proposal(now) && !detector.is_stranded(local) {
-            let update = InSync {
-                shard: id,
-                expected_epoch: shard.epoch,
-                expected_revision: shard.revision,
-                ack_mode: mode,
-                replicas,
-            };
-            state.record_proposal(&update, now);
-            local.propose(Change::SetInSync(update));
+            local.propose(state.record_proposal(shard, mode, replicas, now));
         }
         self.update_awaited(&topology, shard, local);
     }
@@ -386,10 +380,7 @@ impl ShardSyncState {
 
     /// Returns whether a forgotten or obsolete proposal could make any replica promotable.
     fn must_await_all(&self, mode: AckMode) -> bool {
-        let is_async = self
-            .proposed
-            .as_ref()
-            .is_some_and(|proposal| proposal.is_async);
+        let is_async = self.proposed.as_ref().is_some_and(|it| it.is_async);
         self.open_revision.is_some() || (is_async && mode == AckMode::Durable)
     }
 
@@ -423,17 +414,29 @@ impl ShardSyncState {
         proposed.is_some_and(|proposal| now < proposal.at + PROPOSAL_MS)
     }
 
-    fn record_proposal(&mut self, update: &InSync, now: u64) {
+    /// Records a proposal of this mode and set, and returns its change.
+    fn record_proposal(
+        &mut self,
+        shard: &Shard,
+        ack_mode: AckMode,
+        replicas: BTreeSet<NodeId>,
+        now: u64,
+    ) -> Change {
         let proposal = self.proposed.get_or_insert_with(|| Proposed {
-            expected_epoch: update.expected_epoch,
-            expected_revision: update.expected_revision,
-            at: now,
-            replicas: BTreeSet::new(),
-            is_async: false,
+            expected_epoch: shard.epoch,
+            expected_revision: shard.revision,
+            ..Proposed::default()
         });
         proposal.at = now;
-        proposal.is_async |= update.ack_mode == AckMode::Async;
-        proposal.replicas.extend(&update.replicas);
+        proposal.is_async |= ack_mode == AckMode::Async;
+        proposal.replicas.extend(&replicas);
+        Change::SetInSync(InSync {
+            shard: self.shard,
+            expected_epoch: shard.epoch,
+            expected_revision: shard.revision,
+            ack_mode,
+            replicas,
+        })
     }
 
     /// Returns the offset that the primary had `transit_ms` ago. A distant replica cannot have acknowledged more, however

@@ -3,8 +3,7 @@
 
 use std::cmp::Reverse;
 
-use super::authority::Lease;
-use super::in_sync::InSyncTracker;
+use super::Primary;
 use crate::failover::standing::Gap;
 use crate::failover::waiting::has_given_up_on;
 use crate::failover::{Context, DataState, Position, Priority};
@@ -24,30 +23,28 @@ enum Choice {
     Admit(NodeId),
 }
 
-/// Lets a primary without complete data serve it, or proposes a replica that has more. Returns whether it may serve.
-pub(super) fn settle_incomplete_data(
-    lease: &mut Lease,
-    in_sync: &mut InSyncTracker,
-    cx: &mut Context<'_>,
-) -> bool {
-    let now = cx.now;
-    let Some(wait) = lease.wait_for_data(cx.local) else {
-        return false;
-    };
-    match choose_copy(wait.shard, wait.after_cycle, wait.own, cx) {
-        Choice::Serve => {
-            lease.accept_own_data(cx.local);
-            return true;
+impl Primary {
+    /// Lets a primary without complete data serve it, or proposes a replica that has more. Returns whether it may serve.
+    pub(super) fn settle_incomplete_data(&mut self, cx: &mut Context<'_>) -> bool {
+        let (now, lease) = (cx.now, &mut self.lease);
+        let Some(wait) = lease.wait_for_data(cx.local) else {
+            return false;
+        };
+        match choose_copy(wait.shard, wait.after_cycle, wait.own, cx) {
+            Choice::Serve => {
+                lease.accept_own_data(cx.local);
+                return true;
+            }
+            Choice::YieldTo(_, theirs)
+                if theirs.is_complete
+                    && cx.local.can_lose_voter()
+                    && now < wait.since + LEADER_FIRST_MS => {}
+            Choice::YieldTo(node, _) => lease.yield_to(wait.shard, node, cx),
+            Choice::Admit(node) => self.in_sync.admit(node, now, cx.local),
+            Choice::Wait => {}
         }
-        Choice::YieldTo(_, theirs)
-            if theirs.is_complete
-                && cx.local.can_lose_voter()
-                && now < wait.since + LEADER_FIRST_MS => {}
-        Choice::YieldTo(node, _) => lease.yield_to(wait.shard, node, now, cx.local, cx.detector),
-        Choice::Admit(node) => in_sync.admit(node, now, cx.local),
-        Choice::Wait => {}
+        false
     }
-    false
 }
 
 fn choose_copy(id: ShardId, after_cycle: u64, own: Position, cx: &Context<'_>) -> Choice {

@@ -1,9 +1,10 @@
 //! The primary's side of a switchover: it pauses writes until the replica is promoted or gives up. See
 //! `replica/switchover.rs`.
 
-use super::shutdown::Shutdown;
+use super::Primary;
 use crate::failover::{
-    Effect, LocalView, Message, Position, RETRY_MS, SWITCHOVER_TIMEOUT_MS, SeqNo, SwitchoverMessage,
+    Context, Effect, LocalView, Message, Position, RETRY_MS, SWITCHOVER_TIMEOUT_MS, SeqNo,
+    SwitchoverMessage,
 };
 use crate::id::NodeId;
 use crate::refusal::Refusal;
@@ -14,7 +15,7 @@ const PAUSE_MARGIN_MS: u64 = 1000;
 
 /// The primary's side of a switchover.
 #[derive(Debug)]
-struct Pause {
+pub(super) struct Pause {
     replica: NodeId,
     attempt: SeqNo,
     until: u64,
@@ -31,25 +32,30 @@ struct PendingAbort {
     sent_at: u64,
 }
 
-/// A node's switchover state as a primary. Writes are paused for at most one replica.
-#[derive(Debug, Default)]
-pub(super) struct WritePause {
-    active: Option<Pause>,
-}
-
-impl WritePause {
-    pub(super) fn on_request(
+impl Primary {
+    pub(in crate::failover) fn on_switchover_message(
         &mut self,
         replica: NodeId,
-        request: (SeqNo, u64, Option<SeqNo>),
-        now: u64,
-        local: &mut LocalView,
-        shutdown: &Shutdown,
+        message: SwitchoverMessage,
+        cx: &mut Context<'_>,
     ) {
-        let (attempt, epoch, offer) = request;
-        if let Some(pause) = &self.active
-            && (pause.replica, pause.attempt) == (replica, attempt)
-        {
+        let local = &mut *cx.local;
+        let is_current = |attempt| {
+            let pause = self.pause.as_ref();
+            pause.is_some_and(|pause| (pause.replica, pause.attempt) == (replica, attempt))
+        };
+        let (attempt, epoch, offer) = match message {
+            SwitchoverMessage::Requested {
+                attempt,
+                epoch,
+                offer,
+            } => (attempt, epoch, offer),
+            SwitchoverMessage::Cancelled { attempt } if is_current(attempt) => {
+                return self.resume_writes(Ok(()), local);
+            }
+            _ => return,
+        };
+        if is_current(attempt) {
             return self.send_position(local);
         }
         let own_shard = local.primary_shard().filter(|&id| {
@@ -57,13 +63,13 @@ impl WritePause {
                 && local.role(replica) == Some(Role::Replica(id))
         });
         // A stalled replica may respond to a withdrawn offer.
-        let is_valid_offer = offer.is_none_or(|offer| shutdown.is_current_offer(offer));
-        if own_shard.is_none() || self.active.is_some() || !is_valid_offer {
+        let is_valid_offer = offer.is_none_or(|offer| self.shutdown.is_current_offer(offer));
+        if own_shard.is_none() || self.pause.is_some() || !is_valid_offer {
             let declined = SwitchoverMessage::Declined { attempt };
             return local.send(replica, Message::Switchover(declined));
         }
-        let until = now + SWITCHOVER_TIMEOUT_MS + PAUSE_MARGIN_MS;
-        self.active = Some(Pause {
+        let until = cx.now + SWITCHOVER_TIMEOUT_MS + PAUSE_MARGIN_MS;
+        self.pause = Some(Pause {
             replica,
             attempt,
             until,
@@ -76,16 +82,14 @@ impl WritePause {
         });
     }
 
-    pub(super) fn on_cancelled(&mut self, replica: NodeId, attempt: SeqNo, local: &mut LocalView) {
-        let is_current = |pause: &Pause| (pause.replica, pause.attempt) == (replica, attempt);
-        if self.active.as_ref().is_some_and(is_current) {
-            self.resume_writes(Ok(()), local);
-        }
-    }
-
     /// Records that writes are paused and sends the position to the replica.
-    pub(super) fn on_paused(&mut self, attempt: SeqNo, position: Position, local: &mut LocalView) {
-        if let Some(pause) = &mut self.active
+    pub(in crate::failover) fn on_paused(
+        &mut self,
+        attempt: SeqNo,
+        position: Position,
+        local: &mut LocalView,
+    ) {
+        if let Some(pause) = &mut self.pause
             && pause.attempt == attempt
         {
             pause.position = Some(position);
@@ -94,10 +98,9 @@ impl WritePause {
     }
 
     fn send_position(&self, local: &mut LocalView) {
-        let Some(pause) = &self.active else {
-            return;
-        };
-        if let Some(position) = pause.position {
+        if let Some(pause) = &self.pause
+            && let Some(position) = pause.position
+        {
             let attempt = pause.attempt;
             let paused = SwitchoverMessage::Paused { attempt, position };
             local.send(pause.replica, Message::Switchover(paused));
@@ -105,53 +108,51 @@ impl WritePause {
     }
 
     /// Returns whether this primary is pausing writes for a switchover.
-    pub(super) fn is_active(&self) -> bool {
-        self.active.is_some()
+    pub(in crate::failover) fn is_pausing(&self) -> bool {
+        self.pause.is_some()
     }
 
     /// Aborts the switchover on the primary. Once the pause position has been sent, the replica may have proposed its
     /// promotion and must confirm the abort.
-    pub(super) fn abort(&mut self, client: Option<u64>, now: u64, local: &mut LocalView) {
-        let Some(pause) = &mut self.active else {
+    pub(in crate::failover) fn abort(&mut self, client: Option<u64>, cx: &mut Context<'_>) {
+        let Some(pause) = &mut self.pause else {
             return;
         };
         let abort = pause.pending_abort.get_or_insert_default();
         abort.clients.extend(client);
         match pause.position {
-            Some(_) => self.check(now, local),
+            Some(_) => self.check_pause(cx),
             None => {
-                let declined = SwitchoverMessage::Declined {
-                    attempt: pause.attempt,
-                };
-                local.send(pause.replica, Message::Switchover(declined));
-                self.resume_writes(Ok(()), local);
+                let attempt = pause.attempt;
+                let declined = SwitchoverMessage::Declined { attempt };
+                cx.local.send(pause.replica, Message::Switchover(declined));
+                self.resume_writes(Ok(()), cx.local);
             }
         }
     }
 
-    pub(super) fn check(&mut self, now: u64, local: &mut LocalView) {
-        let is_primary = local.primary_shard().is_some();
-        let Some(pause) = &mut self.active else {
+    pub(in crate::failover) fn check_pause(&mut self, cx: &mut Context<'_>) {
+        let is_primary = cx.local.primary_shard().is_some();
+        let Some(pause) = &mut self.pause else {
             return;
         };
         if !is_primary {
-            self.resume_writes(Err(Refusal::AlreadyPromoted), local);
-        } else if now >= pause.until {
-            self.resume_writes(Ok(()), local);
+            self.resume_writes(Err(Refusal::AlreadyPromoted), cx.local);
+        } else if cx.now >= pause.until {
+            self.resume_writes(Ok(()), cx.local);
         } else if let Some(pending_abort) = &mut pause.pending_abort
-            && now >= pending_abort.sent_at + RETRY_MS
+            && cx.now >= pending_abort.sent_at + RETRY_MS
         {
-            pending_abort.sent_at = now;
-            let abort = SwitchoverMessage::AbortRequested {
-                attempt: pause.attempt,
-            };
-            local.send(pause.replica, Message::Switchover(abort));
+            pending_abort.sent_at = cx.now;
+            let attempt = pause.attempt;
+            let abort = SwitchoverMessage::AbortRequested { attempt };
+            cx.local.send(pause.replica, Message::Switchover(abort));
         }
     }
 
     /// Resumes writes and replies to the clients that requested an abort.
     fn resume_writes(&mut self, abort_result: Result<(), Refusal>, local: &mut LocalView) {
-        let pause = self.active.take();
+        let pause = self.pause.take();
         let pending_abort = pause.and_then(|pause| pause.pending_abort);
         local.emit(Effect::ResumeWrites);
         for client in pending_abort.unwrap_or_default().clients {

@@ -8,7 +8,7 @@
 //! the primary resumes writes, and the promotion is committed when the successor returns, however much later that is.
 
 use crate::failover::context::is_recent;
-use crate::failover::{DataState, Detector, LocalView, Priority};
+use crate::failover::{Context, DataState, LocalView, Priority};
 use crate::id::{NodeId, ShardId};
 use crate::planted::Bug;
 use crate::topology::AckMode;
@@ -48,9 +48,9 @@ impl Restart {
     pub(super) fn verify(
         &mut self,
         serves_alone: bool,
-        local: &LocalView,
-        detector: &Detector,
+        cx: &Context<'_>,
     ) -> Option<(ShardId, NodeId)> {
+        let local = &*cx.local;
         if self.is_verified || !(local.is_current() || serves_alone) {
             return None;
         }
@@ -62,7 +62,7 @@ impl Restart {
             self.is_verified = data.is_linked || local.is_current();
             return None;
         }
-        match compare(shard, data, self.after_cycle, local, detector) {
+        match compare(shard, data, self.after_cycle, cx) {
             Comparison::UpToDate => self.is_verified = true,
             Comparison::Behind(replica, theirs) if is_primary && theirs.is_promotable() => {
                 return Some((shard, replica));
@@ -73,18 +73,12 @@ impl Restart {
     }
 
     /// Proposes the promotion of a replica that has more data. This node holds no lease, so none has to expire first.
-    pub(super) fn yield_to(
-        &mut self,
-        id: ShardId,
-        replica: NodeId,
-        now: u64,
-        local: &mut LocalView,
-    ) {
-        let is_due = self.proposed_at.is_none_or(|at| now >= at + PROPOSAL_MS);
-        if is_due && let Some(shard) = local.shard(id) {
-            self.proposed_at = Some(now);
+    pub(super) fn yield_to(&mut self, id: ShardId, replica: NodeId, cx: &mut Context<'_>) {
+        let is_due = self.proposed_at.is_none_or(|at| cx.now >= at + PROPOSAL_MS);
+        if is_due && let Some(shard) = cx.local.shard(id) {
+            self.proposed_at = Some(cx.now);
             let reason = "it has more data than the restarted primary";
-            local.promote(id, shard.epoch, replica, reason);
+            cx.local.promote(id, shard.epoch, replica, reason);
         }
     }
 }
@@ -96,13 +90,8 @@ enum Comparison {
     Behind(NodeId, DataState),
 }
 
-fn compare(
-    id: ShardId,
-    data: DataState,
-    after_cycle: u64,
-    local: &LocalView,
-    detector: &Detector,
-) -> Comparison {
+fn compare(id: ShardId, data: DataState, after_cycle: u64, cx: &Context<'_>) -> Comparison {
+    let (local, detector) = (&*cx.local, cx.detector);
     let Some(shard) = local.shard(id) else {
         return Comparison::Pending;
     };

@@ -28,13 +28,12 @@ pub(super) struct Retention {
 impl Retention {
     /// Returns the promise for this node's shard as it is now, if `successor` is its only in-sync replica.
     pub(super) fn new(successor: NodeId, local: &LocalView) -> Option<Retention> {
-        let (id, former) = local.shard_and_primary()?;
-        let shard = local.shard(id)?;
+        let (id, shard) = local.member_shard()?;
         shard.in_sync.iter().eq([&successor]).then_some(Retention {
             shard: id,
             revision: shard.revision,
             successor,
-            former,
+            former: shard.primary,
             next_proposal_at: 0,
         })
     }

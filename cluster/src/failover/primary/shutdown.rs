@@ -12,9 +12,10 @@
 //! A primary that keeps its role tells its peers, just before it exits, that its files hold all of its writes. The shard
 //! then waits for it; see `waiting.rs`.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::pause::WritePause;
+use super::Primary;
 use crate::failover::standing::Stop;
 use crate::failover::{
     Context, Detector, Effect, LocalView, Message, Priority, RETRY_MS, SeqNo, SwitchoverMessage,
@@ -90,15 +91,22 @@ impl Shutdown {
         self.stop
     }
 
-    pub(super) fn prepare(&mut self, timeout_ms: u64, now: u64, local: &mut LocalView) {
-        self.is_requested = true;
+    pub(super) fn is_current_offer(&self, offer: SeqNo) -> bool {
+        self.switchover.as_ref().map(|switchover| switchover.offer) == Some(offer)
+    }
+}
+
+impl Primary {
+    pub(in crate::failover) fn prepare_shutdown(&mut self, timeout_ms: u64, cx: &mut Context<'_>) {
+        let (now, local) = (cx.now, &mut *cx.local);
+        self.shutdown.is_requested = true;
         let Some(shard) = local.shard_with_data(local.id()) else {
             return local.emit(Effect::ShutdownReady(ShutdownOutcome::NotNeeded));
         };
-        self.count += 1;
-        self.switchover = Some(ShutdownSwitchover {
+        self.shutdown.count += 1;
+        self.shutdown.switchover = Some(ShutdownSwitchover {
             shard,
-            offer: local.seq_no(self.count),
+            offer: local.seq_no(self.shutdown.count),
             started_at: now,
             deadline: now.saturating_add(timeout_ms),
             offered: Vec::new(),
@@ -109,41 +117,15 @@ impl Shutdown {
     }
 
     /// Cancels the switchover. A committed promotion is not undone.
-    pub(super) fn cancel(&mut self, now: u64, local: &mut LocalView, pause: &mut WritePause) {
-        self.is_requested = false;
-        if self.switchover.take().is_some() {
-            pause.abort(None, now, local);
-        }
-    }
-
-    pub(super) fn is_current_offer(&self, offer: SeqNo) -> bool {
-        self.switchover.as_ref().map(|switchover| switchover.offer) == Some(offer)
-    }
-
-    fn check_switchover(&mut self, pause: &WritePause, cx: &mut Context<'_>) {
-        let (now, local) = (cx.now, &*cx.local);
-        let Some(switchover) = &mut self.switchover else {
-            return;
-        };
-        let outcome = if local.primary_shard() != Some(switchover.shard) {
-            switchover.finish(now, local)
-        } else if now >= switchover.deadline {
-            let reason = "no replica took over before the timeout";
-            Some(ShutdownOutcome::Failed(reason))
-        } else if pause.is_active() {
-            None
-        } else {
-            let failure = switchover.offer(cx);
-            failure.map(ShutdownOutcome::Failed)
-        };
-        if let Some(outcome) = outcome {
-            self.switchover = None;
-            cx.local.emit(Effect::ShutdownReady(outcome));
+    pub(in crate::failover) fn cancel_shutdown(&mut self, cx: &mut Context<'_>) {
+        self.shutdown.is_requested = false;
+        if self.shutdown.switchover.take().is_some() {
+            self.abort(None, cx);
         }
     }
 
     /// Returns whether there are peers to tell.
-    pub(super) fn announce_stop(&mut self, offset: u64, cx: &mut Context<'_>) -> bool {
+    pub(in crate::failover) fn announce_stop(&mut self, offset: u64, cx: &mut Context<'_>) -> bool {
         let shard = cx.local.shard_with_data(cx.local.id());
         let has_replica = shard.is_some_and(|id| cx.local.replicas(id).next().is_some());
         if !has_replica || !cx.local.can_lose_voter() {
@@ -152,22 +134,44 @@ impl Shutdown {
             return false;
         }
         let seq = cx.local.seq();
-        self.stop = Some(Stop {
+        self.shutdown.stop = Some(Stop {
             incarnation: seq.incarnation,
             offset,
         });
-        self.announcement = Some(Announcement {
+        self.shutdown.announcement = Some(Announcement {
             cycle: seq.number,
             deadline: cx.now + ANNOUNCE_MS,
         });
         true
     }
 
-    pub(super) fn check(&mut self, pause: &WritePause, cx: &mut Context<'_>) {
-        self.check_switchover(pause, cx);
-        if (self.announcement).is_some_and(|it| is_announced(it, cx)) {
-            self.announcement = None;
+    pub(in crate::failover) fn check_shutdown(&mut self, cx: &mut Context<'_>) {
+        self.check_switchover(cx);
+        if (self.shutdown.announcement).is_some_and(|it| is_announced(it, cx)) {
+            self.shutdown.announcement = None;
             let outcome = ShutdownOutcome::Announced;
+            cx.local.emit(Effect::ShutdownReady(outcome));
+        }
+    }
+
+    fn check_switchover(&mut self, cx: &mut Context<'_>) {
+        let (now, local) = (cx.now, &*cx.local);
+        let Some(switchover) = &mut self.shutdown.switchover else {
+            return;
+        };
+        let outcome = if local.primary_shard() != Some(switchover.shard) {
+            switchover.finish(now, local)
+        } else if now >= switchover.deadline {
+            let reason = "no replica took over before the timeout";
+            Some(ShutdownOutcome::Failed(reason))
+        } else if self.pause.is_some() {
+            None
+        } else {
+            let failure = switchover.offer(cx);
+            failure.map(ShutdownOutcome::Failed)
+        };
+        if let Some(outcome) = outcome {
+            self.shutdown.switchover = None;
             cx.local.emit(Effect::ShutdownReady(outcome));
         }
     }
@@ -241,12 +245,7 @@ impl ShutdownSwitchover {
             let is_eligible = data.is_complete && data.is_linked && data.is_promotable();
             let is_new = !self.offered.contains(&node);
             let remoteness = local.remoteness(local.id(), node);
-            let rank = (
-                remoteness,
-                data.priority,
-                std::cmp::Reverse(data.position),
-                node,
-            );
+            let rank = (remoteness, data.priority, Reverse(data.position), node);
             (is_new && is_eligible && detector.is_responsive(node, now)).then_some(rank)
         }));
         ranks.into_iter().map(|(.., node)| node).collect()

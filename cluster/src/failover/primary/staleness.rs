@@ -64,9 +64,7 @@ impl Staleness {
         let Some((id, topology)) = local.own_shard() else {
             return;
         };
-        let Some(shard) = topology.shards().get(&id) else {
-            return;
-        };
+        let shard = &topology.shards()[&id];
         let limit = local.settings().replica_validity_ms();
         let lag_ms = (limit / 100 * MARK_PERCENT).max(LAG_MIN_MS);
         let has_restarted = local.seq().incarnation > 1 && !self.has_been_replica;

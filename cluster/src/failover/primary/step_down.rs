@@ -4,8 +4,8 @@
 //! promotion. It does not propose that itself, because its Raft log may be on the disk that hangs. Without such a
 //! replica it keeps its role.
 
+use super::Primary;
 use super::authority::Lease;
-use super::in_sync::InSyncTracker;
 use crate::failover::context::may_succeed;
 use crate::failover::{Context, Impairment, Message, RETRY_MS, Stage, StepDown};
 use crate::id::NodeId;
@@ -43,6 +43,41 @@ struct Attempt {
     send_at: u64,
 }
 
+impl Primary {
+    /// Steps down if this node has been impaired for too long.
+    /// `step_downs` is the length of the row of step-downs that has promoted this node.
+    pub(in crate::failover) fn check_health(&mut self, step_downs: u32, cx: &mut Context<'_>) {
+        let (now, health, lease) = (cx.now, &mut self.health, &self.lease);
+        let sample = *cx.local.health();
+        if cx.local.primary_shard().is_none() {
+            (health.attempt, health.writes_at_contact) = (None, None);
+        } else if sample.has_replica_contact {
+            health.writes_at_contact = Some(sample.writes);
+        }
+        // A primary that still acknowledges writes is serving, and a failover would lose them.
+        let is_idle =
+            health.writes_at_contact == Some(sample.writes) || self.in_sync.lacks_min_insync();
+        let is_isolated =
+            !sample.has_replica_contact && is_idle && health.healthy_successor(cx).is_some();
+        let isolation = is_isolated.then_some(Impairment::Isolated);
+        health.record(sample.impairment.or(isolation), now);
+
+        health.attempt.take_if(|attempt| now >= attempt.until);
+        if health.attempt.is_none() {
+            health.attempt = health.start_step_down(step_downs, lease, cx);
+        }
+        if let Some(attempt) = health.attempt.as_mut().filter(|it| now >= it.send_at) {
+            assert!(
+                !lease.is_valid(now),
+                "a primary asks a replica to take over only after it has given up its lease"
+            );
+            attempt.send_at = now + RETRY_MS;
+            let (to, request) = (attempt.successor, attempt.request);
+            cx.local.send(to, Message::StepDown(request));
+        }
+    }
+}
+
 impl Health {
     /// Whether the primary must not claim its lease.
     pub(super) fn is_stepping_down(&self) -> bool {
@@ -53,43 +88,6 @@ impl Health {
         let gap = now.saturating_sub(std::mem::replace(&mut self.observed_at, now));
         self.impairment = impairment;
         self.impaired_ms = impairment.map_or(0, |_| self.impaired_ms + gap.min(GAP_MAX_MS));
-    }
-
-    /// `step_downs` is the length of the row of step-downs that has promoted this node.
-    pub(super) fn observe(
-        &mut self,
-        step_downs: u32,
-        lease: &Lease,
-        in_sync: &InSyncTracker,
-        cx: &mut Context<'_>,
-    ) {
-        let now = cx.now;
-        let sample = *cx.local.health();
-        if cx.local.primary_shard().is_none() {
-            (self.attempt, self.writes_at_contact) = (None, None);
-        } else if sample.has_replica_contact {
-            self.writes_at_contact = Some(sample.writes);
-        }
-        // A primary that still acknowledges writes is serving, and a failover would lose them.
-        let is_idle = self.writes_at_contact == Some(sample.writes) || in_sync.lacks_min_insync();
-        let is_isolated =
-            !sample.has_replica_contact && is_idle && self.healthy_successor(cx).is_some();
-        let isolation = is_isolated.then_some(Impairment::Isolated);
-        self.record(sample.impairment.or(isolation), now);
-
-        self.attempt.take_if(|attempt| now >= attempt.until);
-        if self.attempt.is_none() {
-            self.attempt = self.start_step_down(step_downs, lease, cx);
-        }
-        if let Some(attempt) = self.attempt.as_mut().filter(|it| now >= it.send_at) {
-            assert!(
-                !lease.is_valid(now),
-                "a primary asks a replica to take over only after it has given up its lease"
-            );
-            attempt.send_at = now + RETRY_MS;
-            let (to, request) = (attempt.successor, attempt.request);
-            cx.local.send(to, Message::StepDown(request));
-        }
     }
 
     fn start_step_down(

@@ -4,7 +4,7 @@ mod switchover;
 
 use self::switchover::Request;
 use crate::failover::context::may_succeed;
-use crate::failover::{Cause, Context, Detector, Effect, LocalView, MoveHome, StepDown};
+use crate::failover::{Cause, Context, Effect, MoveHome, StepDown};
 use crate::id::NodeId;
 
 pub(super) use self::switchover::Requester;
@@ -77,15 +77,15 @@ impl Replica {
     }
 
     /// Lets a forced failover proceed once this replica has all that its exited primary has sent.
-    pub(super) fn report_drained_primary(&mut self, local: &mut LocalView, detector: &Detector) {
-        if self.forced.is_some_and(|it| !it.is_drained)
-            && let Some((_, primary)) = local.shard_and_primary()
-            && primary != local.id()
-            && detector.has_exited(primary)
-            && local.data().is_some_and(|data| !data.is_linked)
+    pub(super) fn report_drained_primary(&mut self, cx: &mut Context<'_>) {
+        if let Some(forced) = self.forced.as_mut().filter(|it| !it.is_drained)
+            && let Some((_, primary)) = cx.local.shard_and_primary()
+            && primary != cx.local.id()
+            && cx.detector.has_exited(primary)
+            && cx.local.data().is_some_and(|data| !data.is_linked)
         {
-            self.forced.iter_mut().for_each(|it| it.is_drained = true);
-            local.emit(Effect::PrimaryDrained(primary));
+            forced.is_drained = true;
+            cx.local.emit(Effect::PrimaryDrained(primary));
         }
     }
 
@@ -96,15 +96,11 @@ impl Replica {
         request: StepDown,
         cx: &mut Context<'_>,
     ) {
-        let Some((id, primary)) = cx.local.shard_and_primary() else {
+        let Some((id, shard)) = cx.local.member_shard() else {
             return;
         };
-        let data = cx.reported_data(cx.local.id());
-        let is_eligible = cx.local.shard(id).zip(data).is_some_and(|(shard, data)| {
-            primary == from
-                && shard.epoch == request.epoch
-                && may_succeed(shard, cx.local.id(), data)
-        });
+        let is_eligible = (shard.primary, shard.epoch) == (from, request.epoch)
+            && (cx.own.data).is_some_and(|data| may_succeed(shard, cx.local.id(), data));
         let is_due = self
             .accepted
             .is_none_or(|(_, at)| cx.now >= at + PROPOSAL_MS);
@@ -124,12 +120,11 @@ impl Replica {
 
     /// Starts the switchover that a primary outside the home region requests; see `primary/home.rs`.
     pub(super) fn on_move_home(&mut self, from: NodeId, request: MoveHome, cx: &mut Context<'_>) {
-        let Some((id, primary)) = cx.local.shard_and_primary() else {
+        let Some((id, shard)) = cx.local.member_shard() else {
             return;
         };
         let myself = cx.local.id();
-        let is_current =
-            primary == from && (cx.local.shard(id)).is_some_and(|it| it.epoch == request.epoch);
+        let is_current = (shard.primary, shard.epoch) == (from, request.epoch);
         // Two nodes whose flags name each other's region would pass the role back and forth.
         let disagrees = cx.local.home_region().is_some() && !cx.local.is_at_home(myself);
         // Without these, the primary would pause its writes for a promotion that cannot be committed or cannot serve.
@@ -138,7 +133,7 @@ impl Replica {
             && leader.is_some_and(|it| it == myself || !cx.detector.suspects_node(it));
         if is_current && !disagrees && is_connected {
             request.log_once(id, myself, &mut self.logged_move, cx.local);
-            self.request_switchover(Requester::Planner, cx);
+            self.request(Requester::Planner, cx);
         }
     }
 }

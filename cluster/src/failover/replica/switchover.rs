@@ -18,7 +18,7 @@ use crate::failover::{
 use crate::id::{NodeId, ShardId};
 use crate::planted::Bug;
 use crate::refusal::Refusal;
-use crate::topology::Role;
+use crate::topology::{Role, Shard};
 use crate::view::Verdict;
 
 /// How long a replica tries to take over, as in Redis.
@@ -79,10 +79,8 @@ impl Replica {
 
     /// Whether the promotion of a switchover that has timed out may still be committed.
     pub(in crate::failover) fn has_open_proposal(&self, local: &LocalView) -> bool {
-        let shard = local
-            .shard_and_primary()
-            .and_then(|(id, _)| local.shard(id));
-        shard.is_some_and(|shard| Some(shard.epoch) == self.abandoned_epoch)
+        let shard = local.member_shard();
+        shard.is_some_and(|(_, shard)| Some(shard.epoch) == self.abandoned_epoch)
     }
 
     /// Returns the state as shown in INFO.
@@ -110,11 +108,7 @@ impl Replica {
     }
 
     /// Starts a switchover to this node for a client.
-    pub(in crate::failover) fn request_switchover(
-        &mut self,
-        requester: Requester,
-        cx: &mut Context<'_>,
-    ) {
+    pub(in crate::failover) fn request(&mut self, requester: Requester, cx: &mut Context<'_>) {
         match self.new_request(requester, cx) {
             Ok(request) => self.request = Some(request),
             Err(refusal) => self.reply(requester, Err(refusal), cx),
@@ -141,20 +135,18 @@ impl Replica {
         if cx.now >= self.next_drain_at
             && primary.is_some_and(|(view, (_, primary))| view.topology.is_draining(primary))
         {
-            self.request_switchover(Requester::Planner, cx);
+            self.request(Requester::Planner, cx);
         }
     }
 
     /// Continues the switchover at the new epoch if the shard has received slots meanwhile. The promotion would otherwise be refused,
     /// and writes would stay paused until the timeout.
     pub(in crate::failover) fn follow_epoch(&mut self, cx: &mut Context<'_>) {
-        let (Some(request), Some(view)) = (&mut self.request, cx.local.log()) else {
+        let Some(request) = &mut self.request else {
             return;
         };
-        let shard = view.topology.shards().get(&request.shard);
-        let Some(shard) =
-            shard.filter(|it| it.primary == request.primary && it.epoch > request.epoch)
-        else {
+        let is_newer = |it: &&Shard| it.primary == request.primary && it.epoch > request.epoch;
+        let Some(shard) = cx.local.shard(request.shard).filter(is_newer) else {
             return;
         };
         let expected = std::mem::replace(&mut request.epoch, shard.epoch);
@@ -162,14 +154,12 @@ impl Replica {
         // At a new revision this replica may lack the imported keys. Cancelling lets the primary resume at once.
         if shard.revision != request.revision {
             let (shard, epoch) = (request.shard, shard.epoch);
-            self.finish_request(
-                Err(Refusal::StaleEpoch {
-                    shard,
-                    epoch,
-                    expected,
-                }),
-                cx,
-            );
+            let refusal = Refusal::StaleEpoch {
+                shard,
+                epoch,
+                expected,
+            };
+            self.finish_request(Err(refusal), cx);
         }
     }
 
@@ -291,20 +281,16 @@ impl Replica {
             return;
         };
         if outcome.is_err() {
-            let took = cx
-                .local
-                .ticked_at()
-                .saturating_sub(request.started_at)
-                .min(TIMEOUT_MS);
-            self.next_drain_at = cx.local.ticked_at() + DRAIN_BACKOFF * took;
-        }
-        if outcome.is_err() && request.is_proposed {
-            self.abandoned_epoch = Some(request.epoch);
-        } else if outcome.is_err() {
-            let attempt = request.attempt;
-            let cancelled = SwitchoverMessage::Cancelled { attempt };
-            cx.local
-                .send(request.primary, Message::Switchover(cancelled));
+            let ticked_at = cx.local.ticked_at();
+            let took = ticked_at.saturating_sub(request.started_at).min(TIMEOUT_MS);
+            self.next_drain_at = ticked_at + DRAIN_BACKOFF * took;
+            if request.is_proposed {
+                self.abandoned_epoch = Some(request.epoch);
+            } else {
+                let (primary, attempt) = (request.primary, request.attempt);
+                let cancelled = SwitchoverMessage::Cancelled { attempt };
+                cx.local.send(primary, Message::Switchover(cancelled));
+            }
         }
         self.reply(request.requester, outcome, cx);
     }

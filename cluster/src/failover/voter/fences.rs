@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::grants::Grants;
-use crate::failover::{Context, Fence, Fenced, LocalView, Message, VOTER_LEASE_MS};
+use super::Voter;
+use crate::failover::{Context, Fence, Fenced, Message, VOTER_LEASE_MS};
 use crate::id::NodeId;
 use crate::planted::Bug;
 
@@ -34,51 +34,50 @@ impl Fences {
         let promise = self.promises.get(&primary);
         promise.is_some_and(|promise| now < promise.until && epoch <= promise.fence.epoch)
     }
+}
 
-    fn remove_expired(&mut self, now: u64) {
-        self.requested.retain(|_, requested| now < requested.until);
-        self.promises.retain(|_, promise| now < promise.until);
-    }
-
-    pub(super) fn on_fence(&mut self, sender: NodeId, fence: Fence, now: u64, local: &LocalView) {
+impl Voter {
+    pub(in crate::failover) fn on_fence(&mut self, sender: NodeId, fence: Fence, cx: &Context<'_>) {
+        let local = &*cx.local;
         if !local.is_voter(local.id()) || !local.is_voter(sender) || fence.primary == local.id() {
             return;
         }
-        let until = now + ATTEMPT_MS;
+        let until = cx.now + ATTEMPT_MS;
         let requested = FenceEntry {
             sender,
             fence,
             until,
         };
-        self.requested.insert(fence.primary, requested);
+        self.fences.requested.insert(fence.primary, requested);
     }
 
-    pub(super) fn on_unfence(&mut self, sender: NodeId, fence: Fence) {
-        for entries in [&mut self.promises, &mut self.requested] {
+    pub(in crate::failover) fn on_unfence(&mut self, sender: NodeId, fence: Fence) {
+        for entries in [&mut self.fences.promises, &mut self.fences.requested] {
             entries.retain(|_, entry| (entry.sender, entry.fence) != (sender, fence));
         }
     }
 
     /// Acknowledges the requested fences whose conditions now hold. Returns those that this node has requested itself.
-    pub(super) fn check(&mut self, grants: &Grants, cx: &mut Context<'_>) -> Vec<Fenced> {
-        let now = cx.now;
+    pub(in crate::failover) fn check_fences(&mut self, cx: &mut Context<'_>) -> Vec<Fenced> {
+        let (now, grants, fences) = (cx.now, &self.grants, &mut self.fences);
         let mut own = Vec::new();
-        self.remove_expired(now);
-        let mut due = self.requested.clone();
+        fences.requested.retain(|_, it| now < it.until);
+        fences.promises.retain(|_, it| now < it.until);
+        let mut due = fences.requested.clone();
         due.retain(|&primary, _| is_unavailable(primary, cx) && grants.has_expired(primary, now));
         for (primary, requested) in due {
             let FenceEntry { sender, fence, .. } = requested;
-            self.requested.remove(&primary);
+            fences.requested.remove(&primary);
             let until = now + PROMISE_MS;
-            self.promises
-                .insert(primary, FenceEntry { until, ..requested });
+            let promise = FenceEntry { until, ..requested };
+            fences.promises.insert(primary, promise);
             assert!(
                 grants.expires_at(primary).is_none_or(|at| at <= now)
                     || Bug::EarlyFence.is_planted(),
                 "a voter confirms a fence only after its last grant has expired"
             );
             assert!(
-                self.is_fenced(primary, fence.epoch, now + ATTEMPT_MS),
+                fences.is_fenced(primary, fence.epoch, now + ATTEMPT_MS),
                 "a voter refuses the lease for as long as the leader relies on its confirmation"
             );
             let fenced = Fenced {
@@ -93,8 +92,9 @@ impl Fences {
         own
     }
 
-    pub(super) fn requested(&self) -> impl Iterator<Item = NodeId> {
-        self.requested.keys().copied()
+    pub(in crate::failover) fn next_fence_at(&self) -> Option<u64> {
+        let requested = self.fences.requested.keys();
+        requested.filter_map(|&it| self.grants.expires_at(it)).min()
     }
 }
 

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::fences::Fences;
+use super::Voter;
 use super::lease_length::{grant_length_ms, with_drift};
 use crate::failover::{
     Claim, Context, LEASE_MAX_MS, LEASE_MS, LogView, Message, Pong, SeqNo, VoterSets,
@@ -30,15 +30,8 @@ struct PendingClaim {
     at: u64,
 }
 
-/// A voter's late grant of the claim that this node has made in a ping cycle.
-#[derive(Debug, Clone, Copy)]
-pub(in crate::failover) struct OwnGrant {
-    pub(in crate::failover) cycle: u64,
-    pub(in crate::failover) granted_ms: u64,
-}
-
 /// A voter's active grants and pending claims.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Grants {
     started_at: u64,
     /// The longest grant that this node can have given before its restart. `None` until it has seen its log.
@@ -58,13 +51,9 @@ impl Grants {
     pub(super) fn new(now: u64) -> Grants {
         Grants {
             started_at: now,
-            limit_at_start_ms: None,
             voters_changed_at: now,
             limit_at_change_ms: LEASE_MS,
-            voter_sets: VoterSets::default(),
-            grants: BTreeMap::new(),
-            shards_of: BTreeMap::new(),
-            pending: BTreeMap::new(),
+            ..Grants::default()
         }
     }
 
@@ -147,11 +136,8 @@ impl Grants {
     pub(super) fn release(&mut self, holder: NodeId, kept: Option<ShardId>) {
         if let Some(shards) = self.shards_of.get_mut(&holder) {
             for shard in shards.iter().filter(|&&shard| Some(shard) != kept) {
-                if self
-                    .grants
-                    .get(shard)
-                    .is_some_and(|grant| grant.holder == holder)
-                {
+                let grant = self.grants.get(shard);
+                if grant.is_some_and(|grant| grant.holder == holder) {
                     self.grants.remove(shard);
                 }
             }
@@ -162,47 +148,44 @@ impl Grants {
             self.pending.remove(&holder);
         }
     }
+}
 
-    /// Grants a claim and returns the length, or queues it until it can be granted or a newer one arrives.
-    pub(super) fn grant_or_queue(
+impl Voter {
+    /// Handles the claim in a node's latest ping. Grants it and returns the length, or queues it until it can be granted
+    /// or a newer one arrives.
+    pub(in crate::failover) fn on_claim(
         &mut self,
         holder: NodeId,
         seq: SeqNo,
-        claim: Claim,
-        fences: &Fences,
+        claim: Option<Claim>,
         cx: &Context<'_>,
     ) -> Option<u64> {
-        let granted_ms = self.try_grant(holder, &claim, fences, cx);
-        let at = cx.now;
+        self.grants
+            .release(holder, claim.as_ref().map(|it| it.shard));
+        let (claim, at) = (claim?, cx.now);
+        let granted_ms = self.try_grant(holder, &claim, cx);
         let pending = PendingClaim { seq, claim, at };
         match granted_ms {
-            Some(_) => self.pending.remove(&holder),
-            None => self.pending.insert(holder, pending),
+            Some(_) => self.grants.pending.remove(&holder),
+            None => self.grants.pending.insert(holder, pending),
         };
         granted_ms
     }
 
     /// Retries pending claims. A lease runs from when it was claimed, so a late grant is as safe as a delayed pong.
-    /// Returns the grant to this node, if there is one.
-    pub(super) fn retry_pending_claims(
-        &mut self,
-        fences: &Fences,
-        cx: &mut Context<'_>,
-    ) -> Option<OwnGrant> {
+    /// Returns the ping cycle and the length of the grant to this node, if there is one.
+    pub(in crate::failover) fn retry_claims(&mut self, cx: &mut Context<'_>) -> Option<(u64, u64)> {
         let mut own = None;
-        for (holder, pending) in std::mem::take(&mut self.pending) {
+        for (holder, pending) in std::mem::take(&mut self.grants.pending) {
             if cx.now >= pending.at + LEASE_MS {
                 continue;
             }
-            let Some(granted_ms) = self.try_grant(holder, &pending.claim, fences, cx) else {
-                self.pending.insert(holder, pending);
+            let Some(granted_ms) = self.try_grant(holder, &pending.claim, cx) else {
+                self.grants.pending.insert(holder, pending);
                 continue;
             };
             if holder == cx.local.id() {
-                own = Some(OwnGrant {
-                    cycle: pending.seq.number,
-                    granted_ms,
-                });
+                own = Some((pending.seq.number, granted_ms));
             } else {
                 let pong = Pong {
                     ping_seq: pending.seq,
@@ -216,13 +199,7 @@ impl Grants {
     }
 
     /// Extends the lease if this node is a voter and the claim is valid. Returns the length of the grant.
-    fn try_grant(
-        &mut self,
-        holder: NodeId,
-        claim: &Claim,
-        fences: &Fences,
-        cx: &Context<'_>,
-    ) -> Option<u64> {
+    fn try_grant(&mut self, holder: NodeId, claim: &Claim, cx: &Context<'_>) -> Option<u64> {
         let now = cx.now;
         let log_view = cx.local.log()?;
         let voter_sets = &log_view.voter_sets;
@@ -238,12 +215,13 @@ impl Grants {
             && has_same_voters
             && !may_be_demoted
             && !cx.detector.suspects_node(holder)
-            && !fences.is_fenced(holder, epoch, now);
+            && !self.fences.is_fenced(holder, epoch, now);
         let length_ms = grant_length_ms(holder, cx);
-        let is_granted = is_possible && self.extend(claim.shard, holder, length_ms, now);
+        let is_granted = is_possible && self.grants.extend(claim.shard, holder, length_ms, now);
         if is_granted {
             assert!(
-                self.expires_at(holder) > Some(now + length_ms) || Bug::ShortGrant.is_planted(),
+                self.grants.expires_at(holder) > Some(now + length_ms)
+                    || Bug::ShortGrant.is_planted(),
                 "a voter remembers a grant for longer than the primary relies on it"
             );
             assert_eq!(

@@ -15,7 +15,7 @@
 //! A primary that stops claiming releases its grants early, and then forgets them itself.
 
 use crate::failover::detector::ALLOWANCE_MAX_MS;
-use crate::failover::{Context, LEASE_MS};
+use crate::failover::{Context, LEASE_MS, Voter};
 use crate::id::NodeId;
 use crate::topology::Change;
 
@@ -39,31 +39,25 @@ pub(super) fn grant_length_ms(holder: NodeId, cx: &Context<'_>) -> u64 {
     (LEASE_MS + cx.detector.allowance_ms(holder)).min(cx.local.lease_limit_ms())
 }
 
-/// The pace of this voter's proposals of a limit.
-#[derive(Debug, Default)]
-pub(super) struct LeaseLimit {
-    next_proposal_at: u64,
-}
-
-impl LeaseLimit {
+impl Voter {
     /// Proposes a higher limit if this voter needs one.
     ///
     /// A deployment with regions records a limit even if its round trips are short. That raises the cluster version while
     /// all members are up, so that `cluster-home-region` can later be changed while some are down.
-    pub(super) fn raise(&mut self, cx: &mut Context<'_>) {
+    pub(in crate::failover) fn raise_lease_limit(&mut self, cx: &mut Context<'_>) {
         let local = &*cx.local;
         let Some(topology) = local.topology().filter(|_| local.has_regions()) else {
             return;
         };
         let wanted_ms = LEASE_MS + cx.detector.settled_allowance_ms();
         let limit_ms = wanted_ms.next_multiple_of(LIMIT_STEP_MS);
-        if topology.lease_limit_ms() >= Some(limit_ms) || cx.now < self.next_proposal_at {
+        if topology.lease_limit_ms() >= Some(limit_ms) || cx.now < self.next_limit_at {
             return;
         }
         // The first entry of a version must wait for all admissions, and would hold up those of a forming cluster.
         let is_formed = topology.has_all_slots() && local.can_lose_voter();
         if is_formed && local.is_voter(local.id()) && local.is_current() && cx.reaches_quorum() {
-            self.next_proposal_at = cx.now + PROPOSAL_MS;
+            self.next_limit_at = cx.now + PROPOSAL_MS;
             cx.local.propose(Change::RaiseLeaseLimit { limit_ms });
         }
     }

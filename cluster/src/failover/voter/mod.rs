@@ -5,9 +5,8 @@ mod grants;
 mod lease_length;
 
 use self::fences::Fences;
-use self::grants::{Grants, OwnGrant};
-use self::lease_length::LeaseLimit;
-use crate::failover::{Claim, Context, Effect, Fence, Fenced, LocalView, LogView, SeqNo};
+use self::grants::Grants;
+use crate::failover::{Context, Effect, LogView};
 use crate::id::NodeId;
 
 pub(super) use self::fences::ATTEMPT_MS;
@@ -22,7 +21,8 @@ const PIN_MS: u64 = 200;
 pub(super) struct Voter {
     grants: Grants,
     fences: Fences,
-    lease_limit: LeaseLimit,
+    /// When this voter may next propose a higher lease limit.
+    next_limit_at: u64,
     /// While this voter reaches both sides of a cut, when it next reports that.
     next_pin_at: Option<u64>,
 }
@@ -32,7 +32,7 @@ impl Voter {
         Voter {
             grants: Grants::new(now),
             fences: Fences::default(),
-            lease_limit: LeaseLimit::default(),
+            next_limit_at: 0,
             next_pin_at: None,
         }
     }
@@ -46,47 +46,8 @@ impl Voter {
         self.grants.is_settled(now)
     }
 
-    /// Handles the claim in a node's latest ping. Returns the length of the grant, if there is one.
-    pub(super) fn on_claim(
-        &mut self,
-        from: NodeId,
-        seq: SeqNo,
-        claim: Option<Claim>,
-        cx: &Context<'_>,
-    ) -> Option<u64> {
-        self.grants.release(from, claim.as_ref().map(|it| it.shard));
-        self.grants
-            .grant_or_queue(from, seq, claim?, &self.fences, cx)
-    }
-
-    pub(super) fn retry_claims(&mut self, cx: &mut Context<'_>) -> Option<OwnGrant> {
-        self.grants.retry_pending_claims(&self.fences, cx)
-    }
-
     pub(super) fn on_process_exited(&mut self, node: NodeId) {
         self.grants.release(node, None);
-    }
-
-    pub(super) fn on_fence(&mut self, sender: NodeId, fence: Fence, now: u64, local: &LocalView) {
-        self.fences.on_fence(sender, fence, now, local);
-    }
-
-    pub(super) fn on_unfence(&mut self, sender: NodeId, fence: Fence) {
-        self.fences.on_unfence(sender, fence);
-    }
-
-    /// Confirms the fences that are due. Returns the confirmations for this node's own leader.
-    pub(super) fn check_fences(&mut self, cx: &mut Context<'_>) -> Vec<Fenced> {
-        self.fences.check(&self.grants, cx)
-    }
-
-    pub(super) fn next_fence_at(&self) -> Option<u64> {
-        let requested = self.fences.requested();
-        requested.filter_map(|it| self.grants.expires_at(it)).min()
-    }
-
-    pub(super) fn raise_lease_limit(&mut self, cx: &mut Context<'_>) {
-        self.lease_limit.raise(cx);
     }
 
     /// A voter that reaches both sides must keep the leadership that it gets, even if it is about to lose its vote. The

@@ -8,9 +8,9 @@
 //! A joining node admits no other node, so none is left behind in a discarded log. The Raft leader's side is in
 //! `membership`.
 
-use super::Context;
 use super::meet::is_retry_due;
 use super::merge::MergeProgress;
+use super::{Context, Joins};
 use crate::frame::Body;
 use crate::id::{ClusterId, NodeId};
 use crate::machine::store::StoreState;
@@ -104,15 +104,6 @@ impl JoinAttempt {
             && self.age >= SPONSOR_TIMEOUT_TICKS
     }
 
-    pub(super) fn is_stalled(&self) -> bool {
-        self.age >= STALLED_JOIN_TICKS
-    }
-
-    /// Whether this node has asked to join one cluster for so long that it may try another.
-    pub(super) fn has_expired(&self, local: &LocalNode) -> bool {
-        local.is_joining() && local.is_alone() && self.age >= JOIN_TIMEOUT_TICKS
-    }
-
     /// Sends the request when it is due.
     pub(super) fn tick(&mut self, merge: &mut MergeProgress, cx: &mut Context<'_>) {
         let local = &mut *cx.local;
@@ -141,5 +132,16 @@ impl JoinAttempt {
             local.send_to(to, route, body);
         }
         self.age = age.wrapping_add(1);
+    }
+}
+
+impl Joins {
+    pub(in crate::machine) fn is_stalled(&self) -> bool {
+        self.attempt.age >= STALLED_JOIN_TICKS
+    }
+
+    /// Whether this node has asked to join one cluster for so long that it may try another.
+    pub(in crate::machine) fn has_expired(&self, local: &LocalNode) -> bool {
+        local.is_joining() && local.is_alone() && self.attempt.age >= JOIN_TIMEOUT_TICKS
     }
 }

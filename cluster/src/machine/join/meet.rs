@@ -11,6 +11,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use super::{Context, Joins};
 use crate::frame::{ClusterSummary, Hello};
 use crate::id::NodeId;
 use crate::machine::{LocalNode, REQUEST_TIMEOUT_TICKS, RETRY_TICKS};
@@ -48,29 +49,44 @@ pub(super) struct Meets {
     pending: Vec<PendingMeet>,
 }
 
-impl Meets {
-    /// Returns whether the command was accepted.
-    pub(super) fn add(
+impl Joins {
+    pub(in crate::machine) fn meet(
         &mut self,
         client: u64,
         ip: IpAddr,
         bus_port: u16,
-        local: &mut LocalNode,
-    ) -> bool {
-        if self.pending.len() >= PENDING_MEETS_MAX {
-            local.reply(client, Err(Refusal::TooManyMeets));
-            return false;
+        cx: &mut Context<'_>,
+    ) {
+        if self.meets.pending.len() >= PENDING_MEETS_MAX {
+            return cx.local.reply(client, Err(Refusal::TooManyMeets));
         }
-        self.pending.push(PendingMeet {
+        self.meets.pending.push(PendingMeet {
             client,
             ip,
             bus_port,
             node: None,
             age: 0,
         });
-        true
+        cx.dial(ip, bus_port);
     }
 
+    /// Completes every pending MEET with an address of this node. Setup scripts send the same MEET to all nodes.
+    pub(in crate::machine) fn on_reached_self(
+        &mut self,
+        ip: IpAddr,
+        bus_port: u16,
+        local: &mut LocalNode,
+    ) {
+        for meet in &mut self.meets.pending {
+            if (meet.ip, meet.bus_port) == (ip, bus_port) {
+                meet.node = Some(local.id());
+            }
+        }
+        self.meets.check(local);
+    }
+}
+
+impl Meets {
     pub(super) fn targets(&self, node: NodeId) -> bool {
         self.pending.iter().any(|meet| meet.node == Some(node))
     }
@@ -90,16 +106,6 @@ impl Meets {
         }
     }
 
-    /// Completes every pending MEET with an address of this node. Setup scripts send the same MEET to all nodes.
-    pub(super) fn reached_self(&mut self, ip: IpAddr, bus_port: u16, local: &mut LocalNode) {
-        for meet in &mut self.pending {
-            if (meet.ip, meet.bus_port) == (ip, bus_port) {
-                meet.node = Some(local.id());
-            }
-        }
-        self.check(local);
-    }
-
     /// Fails every pending MEET that targets `from`.
     pub(super) fn fail(&mut self, from: NodeId, refusal: &Refusal, local: &mut LocalNode) {
         for meet in self.pending.extract_if(.., |meet| meet.node == Some(from)) {
@@ -107,10 +113,10 @@ impl Meets {
         }
     }
 
-    /// Returns the addresses to dial again.
-    pub(super) fn tick(&mut self, local: &LocalNode) -> BTreeSet<(IpAddr, u16)> {
+    /// Dials the targets again, and fails the commands that have timed out.
+    pub(super) fn tick(&mut self, cx: &mut Context<'_>) {
         let mut redial = BTreeSet::new();
-        let is_joining = local.is_joining() || !local.has_log();
+        let is_joining = cx.local.is_joining() || !cx.local.has_log();
         for meet in &mut self.pending {
             meet.age += 1;
             // Do not redial once the join is under way: each attempt opens a new connection, and the target may be
@@ -120,16 +126,15 @@ impl Meets {
                 redial.insert((meet.ip, meet.bus_port));
             }
         }
-        redial
-    }
-
-    pub(super) fn expire(&mut self, local: &mut LocalNode) {
+        for (ip, bus_port) in redial {
+            cx.dial(ip, bus_port);
+        }
         for meet in self.pending.extract_if(.., |meet| meet.is_timed_out()) {
             let refusal = match meet.node {
                 Some(_) => Refusal::JoinTimedOut,
                 None => Refusal::BusUnreachable,
             };
-            local.reply(meet.client, Err(refusal));
+            cx.local.reply(meet.client, Err(refusal));
         }
     }
 

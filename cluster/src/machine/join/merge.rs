@@ -114,12 +114,7 @@ pub(super) fn consider_offer(
     }
     // The cluster with more than half of all slots stays, or else the one with the higher ID. The rule is coarse so
     // that both sides reach the same result, even if members or a few slots are added meanwhile.
-    let weight = |topology: &Topology| {
-        (
-            topology.shards().owned().len() > SLOTS / 2,
-            topology.cluster,
-        )
-    };
+    let weight = |it: &Topology| (it.shards().owned().len() > SLOTS / 2, it.cluster);
     let is_moving = weight(ours) < weight(theirs);
     let moving = if is_moving { ours } else { theirs };
     let staying = if is_moving { theirs } else { ours };
@@ -157,14 +152,11 @@ pub(super) fn freeze(via: Joining, attempt: &mut JoinAttempt, cx: &mut Context<'
 
 /// Whether a merge would lose slots, or the state of a slot migration.
 fn conflicts(ours: &Topology, theirs: &Topology) -> bool {
+    let mut ids = ours.shards().keys();
     let mut shards = ours.shards().values().chain(theirs.shards().values());
     !ours.shards().owned().is_disjoint(&theirs.shards().owned())
-        || ours
-            .shards()
-            .keys()
-            .any(|id| theirs.shards().contains_key(id))
-        || [ours, theirs]
-            .iter()
-            .any(|it| !it.migrations().active().is_empty())
+        || ids.any(|id| theirs.shards().contains_key(id))
+        || !ours.migrations().active().is_empty()
+        || !theirs.migrations().active().is_empty()
         || shards.any(|shard| !shard.migrating.is_empty() || !shard.importing.is_empty())
 }

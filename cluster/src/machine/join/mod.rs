@@ -26,8 +26,7 @@ use crate::frame::{Body, Hello, Merge};
 use crate::id::{ClusterId, NodeId};
 use crate::record::Joining;
 use crate::refusal::Refusal;
-use crate::slot::SlotSet;
-use crate::topology::{Address, Change};
+use crate::topology::Address;
 
 /// The parts of the node that a step of [`Joins`] uses, and the facts that it decides by.
 pub(super) struct Context<'a> {
@@ -73,16 +72,6 @@ pub(super) struct Joins {
 }
 
 impl Joins {
-    pub(super) fn meet(&mut self, client: u64, ip: IpAddr, bus_port: u16, cx: &mut Context<'_>) {
-        if self.meets.add(client, ip, bus_port, cx.local) {
-            cx.dial(ip, bus_port);
-        }
-    }
-
-    pub(super) fn on_reached_self(&mut self, ip: IpAddr, bus_port: u16, local: &mut LocalNode) {
-        self.meets.reached_self(ip, bus_port, local);
-    }
-
     pub(super) fn on_topology_change(&mut self, local: &mut LocalNode) {
         self.meets.check(local);
     }
@@ -107,14 +96,6 @@ impl Joins {
         }
     }
 
-    pub(super) fn is_stalled(&self) -> bool {
-        self.attempt.is_stalled()
-    }
-
-    pub(super) fn has_expired(&self, local: &LocalNode) -> bool {
-        self.attempt.has_expired(local)
-    }
-
     /// Gives up this node's request if it keeps `applicant` from joining this node. Returns whether it did.
     pub(super) fn yield_to(
         &mut self,
@@ -133,10 +114,7 @@ impl Joins {
 
     pub(super) fn tick(&mut self, cx: &mut Context<'_>) {
         self.attempt.tick(&mut self.merge, cx);
-        for (ip, bus_port) in self.meets.tick(cx.local) {
-            cx.dial(ip, bus_port);
-        }
-        self.meets.expire(cx.local);
+        self.meets.tick(cx);
     }
 
     pub(super) fn on_hello(
@@ -233,20 +211,6 @@ impl Joins {
             }
             _ => cx.local.drop_frame(),
         }
-    }
-
-    /// Returns the change that this node must make before it can join.
-    pub(super) fn on_slots_taken(
-        &mut self,
-        join_seq: u64,
-        slots: SlotSet,
-        cx: &mut Context<'_>,
-    ) -> Option<Change> {
-        slot_claims::on_taken(join_seq, slots, &mut self.attempt, &mut self.meets, cx)
-    }
-
-    pub(super) fn on_slots_kept(&mut self, from: NodeId, local: &mut LocalNode) {
-        self.meets.fail(from, &Refusal::JoinLosesSlots, local);
     }
 }
 

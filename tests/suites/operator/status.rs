@@ -232,7 +232,12 @@ fn a_node_that_is_too_old_is_refused_with_the_upgrade_step() {
     let refusal = format!(
         ":{old} runs Almandine 0.9.1, and this tool needs 0.10.0 or later. Upgrade the nodes to 0.10.0 first"
     );
-    for line in ["status", "verify", "failover --dry-run"] {
+    for line in [
+        "status",
+        "status --fits 1gb --previous-maxmemory 1gb",
+        "verify",
+        "failover --dry-run",
+    ] {
         assert_refused(old, line, &refusal);
         assert_refused(replica_of_old, line, &refusal);
     }

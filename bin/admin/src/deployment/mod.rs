@@ -26,6 +26,7 @@ use anyhow::{Result, bail, ensure};
 pub(crate) use self::databases::{DatabaseRow, homes_in};
 pub(crate) use self::discovery::optional;
 pub(crate) use self::ownership::Ownership;
+pub(crate) use self::release::TooOld;
 pub(crate) use self::retry::Retry;
 pub(crate) use self::settings::{assign, read_settings};
 pub(crate) use self::site::Site;

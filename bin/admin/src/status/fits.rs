@@ -7,7 +7,7 @@ use anyhow::{Result, anyhow, ensure};
 
 use super::Flags;
 use crate::client::Address;
-use crate::deployment::{Deployment, Node};
+use crate::deployment::{Deployment, Node, TooOld};
 use crate::output;
 
 const ACCEPT: &str = "set maxmemory yourself to accept it (config.maxmemory in the Helm chart)";
@@ -45,6 +45,8 @@ fn check(flags: &Flags, maxmemory: u64) -> Result<()> {
     let survey = (flags.target.connector()).and_then(|it| Deployment::survey(&it, &it.seed));
     let nodes = match survey {
         Ok(deployment) => deployment.nodes,
+        // This check precedes a rolling update, whose first node would refuse all others.
+        Err(error) if error.is::<TooOld>() => return Err(error),
         Err(error) if flags.require_reply || flags.target.addresses()?.iter().any(hides_data) => {
             return Err(refusal(format!("no node could be checked: {error:#}")));
         }

@@ -23,7 +23,7 @@ use crate::topology::Change;
 pub const LEASE_MAX_MS: u64 = LEASE_MS + ALLOWANCE_MAX_MS;
 /// The limit is a multiple of this, so that it takes few log entries.
 const LIMIT_STEP_MS: u64 = 250;
-/// Interval between proposals of a limit. The first one is refused while a member is down.
+/// Interval between proposals of a limit.
 const PROPOSAL_MS: u64 = 10_000;
 
 /// Returns how long a voter remembers a grant of this length. The extra 10% allows for clock drift.
@@ -40,10 +40,7 @@ pub(super) fn grant_length_ms(holder: NodeId, cx: &Context<'_>) -> u64 {
 }
 
 impl Voter {
-    /// Proposes a higher limit if this voter needs one.
-    ///
-    /// A deployment with regions records a limit even if its round trips are short. That raises the cluster version while
-    /// all members are up, so that `cluster-home-region` can later be changed while some are down.
+    /// Proposes a higher limit if this voter needs one. A deployment with regions records one even if its round trips are short.
     pub(in crate::failover) fn raise_lease_limit(&mut self, cx: &mut Context<'_>) {
         let local = &*cx.local;
         let Some(topology) = local.topology().filter(|_| local.has_regions()) else {

@@ -59,8 +59,8 @@ struct Link {
     answered: u64,
     awaits_status: bool,
     has_reported: bool,
-    /// The owner could not decode our messages, so it is not used. Only a node of another site can be that old.
-    is_outdated: bool,
+    /// Whether the owner has reported a revision that decodes our messages. A node of another site may be too old.
+    is_usable: bool,
     /// The unanswered queries for the revision.
     queries: usize,
     /// `None` within this process.
@@ -93,15 +93,15 @@ impl Links {
     }
 
     pub(super) fn status(&self, peer: &Peer) -> Option<Status> {
-        self.open.get(peer).filter(|link| !link.is_outdated)?.status
+        self.open.get(peer).filter(|link| link.is_usable)?.status
     }
 
     pub(super) fn set_revision(&mut self, peer: &Peer, revision: u8) {
         if let Some(link) = self.open.get_mut(peer) {
             link.queries = link.queries.saturating_sub(1);
-            if revision < REVISION && !link.is_outdated {
+            link.is_usable = revision >= REVISION;
+            if !link.is_usable {
                 warn!("Cannot forward requests to the other site: {UPGRADE_STEP}");
-                link.is_outdated = true;
             }
         }
     }
@@ -236,7 +236,7 @@ impl Links {
                 answered: 0,
                 awaits_status: true,
                 has_reported: false,
-                is_outdated: false,
+                is_usable: false,
                 queries: 1,
                 silence,
                 _task,

@@ -93,10 +93,11 @@ fn expect_limits(nodes: &mut Nodes) {
 pub(crate) fn standby(binary: &Path) -> Nodes {
     let mut nodes = Nodes::start(binary, 3, "--appendonly yes --replication-group yes");
     nodes.write(2, "a", &[]);
-    nodes.join_group(1);
     let source = nodes::port(2);
     nodes.run(0, &format!("CLUSTER STANDBY FOLLOW 127.0.0.1:{source}"));
     nodes.wait_for_data(0, "a");
+    // Of two empty nodes, either could become the primary.
+    nodes.join_group(1);
     nodes.wait_for_data(1, "a");
     nodes.write(2, "b", &[0, 1]);
     nodes.wait_for_text(0, "INFO replication", "site_synced_slots:16384");

@@ -241,9 +241,12 @@ impl Rollout<'_> {
     /// Stops all nodes, and then starts them with the new binary.
     fn upgrade_at_once(&mut self, shards: &[Vec<usize>]) {
         let started = Instant::now();
-        // The replicas stop first, so that no primary switches over. They also start first, and must then wait for the
-        // primaries, which may have later writes.
+        // The replicas stop first, so that every primary keeps its role. They also start first, and must then wait for
+        // the primaries, which may have later writes.
         let order = replicas_first(shards);
+        // The last primaries still try to switch over, without a quorum.
+        self.cluster
+            .allow_warning("Switchover failed; the shard is left without a primary");
         for &number in &order {
             self.cluster.stop(number);
         }

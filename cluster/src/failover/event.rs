@@ -45,6 +45,10 @@ pub enum Event {
     ProcessReplaced {
         node: NodeId,
     },
+    /// The node runs at its address, but the bus has refused it for its cluster version.
+    Outdated {
+        node: NodeId,
+    },
     /// The state of the local dataset. Sent once the files are loaded, and on every change.
     DataChanged(DataState),
     /// The node has dropped its keys to load a file. It counts as loading until the next [`Event::DataChanged`].

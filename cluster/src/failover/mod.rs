@@ -277,6 +277,7 @@ impl Failover {
             }
             Event::ProcessExited { node } => self.on_process_exited(node),
             Event::ProcessReplaced { node } => self.detector.forget_reports(node),
+            Event::Outdated { node } => self.detector.record_refusal(node, now.ms),
             Event::DataChanged(data) => self.on_data_changed(Some(data), now),
             Event::Reloading => self.on_data_changed(None, now),
             Event::SnapshotChanged(snapshot) => self.standings.set_snapshot(snapshot),

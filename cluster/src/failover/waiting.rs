@@ -91,7 +91,8 @@ pub(super) fn is_overdue(node: NodeId, cx: &Context<'_>) -> bool {
     let since = match cx.fresh_report(node) {
         _ if node == cx.local.id() => cx.local.loading_at(),
         Some(_) => cx.detector.started_at(node),
-        None => cx.detector.reported_at(node),
+        // A member that is refused for its version cannot report, but may have the only copy of the latest writes.
+        None => cx.detector.running_at(node),
     };
     let timeout = cx.local.settings().return_timeout_ms;
     timeout

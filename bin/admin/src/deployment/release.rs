@@ -8,7 +8,7 @@ const OLDEST: (u32, u32) = (0, 10);
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{address} runs Almandine {version}, and this tool needs 0.10.0 or later. Upgrade the nodes to 0.10.0 first, \
-     one at a time, or stop all nodes and start them with this release."
+     one at a time, or stop all nodes and start them with this release. Until then, use the tool of their release."
 )]
 pub(crate) struct TooOld {
     address: Address,

@@ -84,6 +84,8 @@ struct PeerState {
     has_exited: bool,
     report: Option<Report>,
     reported_at: u64,
+    /// When the bus last refused it for its cluster version, which shows that it runs.
+    refused_at: u64,
     /// The cycle and time of the last ping that [`Detector::try_ping`] allowed.
     last_ping: Option<(u64, u64)>,
     /// The latest ping cycle that it replied to, and its dataset state in that reply.
@@ -253,7 +255,19 @@ impl Detector {
 
     /// Returns whether this node has no sign that the peer's last process still runs.
     pub(super) fn may_have_ended(&self, node: NodeId) -> bool {
-        self.has_exited(node) || self.reported_at(node) == 0
+        self.has_exited(node) || self.running_at(node) == 0
+    }
+
+    /// Returns when the peer was last known to run, or 0.
+    pub(super) fn running_at(&self, node: NodeId) -> u64 {
+        let peer = self.peers.get(&node);
+        peer.map_or(0, |peer| peer.reported_at.max(peer.refused_at))
+    }
+
+    pub(super) fn record_refusal(&mut self, node: NodeId, now: u64) {
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.refused_at = now;
+        }
     }
 
     /// Returns when the node last reported its replication link as up.

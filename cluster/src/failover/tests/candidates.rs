@@ -97,6 +97,26 @@ fn skips_unreachable_replicas() {
 }
 
 #[test]
+fn the_wait_for_a_member_lasts_while_it_is_refused_for_its_version() {
+    let mut world = healthy_cluster(&[3], 0);
+    let timeout_ms = world.settings().return_timeout_ms.unwrap();
+    let is_over_after_timeout = |world: &mut World, is_refused: bool| {
+        for _ in 0..timeout_ms / 1000 + 5 {
+            if is_refused {
+                world.deliver(2, Event::Outdated { node: node(0) });
+            }
+            world.run(world.now + 1000);
+        }
+        let host = &mut world.hosts[2];
+        let now = host.now(world.now).ms;
+        waiting::has_given_up_on(node(0), &context!(host.failover, now))
+    };
+    world.kill(0);
+    assert!(!is_over_after_timeout(&mut world, true));
+    assert!(is_over_after_timeout(&mut world, false));
+}
+
+#[test]
 fn skips_long_disconnected_replicas() {
     let mut world = healthy_cluster(&[2], 1);
     world.partition(0, 1);

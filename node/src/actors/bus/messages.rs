@@ -145,6 +145,8 @@ pub enum BusReport {
     /// A different process with the peer's node ID was found at the peer's address in the cluster topology. The links
     /// to the previous process have been closed.
     ProcessReplaced { peer: NodeId },
+    /// The process at the peer's address was refused for its cluster version. Repeats with each attempt to connect.
+    Outdated { peer: NodeId },
     /// [`Meet`] has failed.
     Unreachable {
         address: String,

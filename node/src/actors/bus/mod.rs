@@ -357,6 +357,9 @@ impl BusActor {
                     self.ensure_link(peer, Duration::ZERO, ctx);
                 }
                 Some(peer) => {
+                    if reason.drop_reason() == Some(DropReason::Outdated) {
+                        self.owner.do_send(BusReport::Outdated { peer });
+                    }
                     self.record_greeting(peer, reason.drop_reason() != Some(DropReason::Greeting));
                     self.redial(peer, None, ctx);
                 }

@@ -68,6 +68,10 @@ impl ClusterDriver {
                 let node = NodeId::new(peer);
                 self.detect(failover::Event::ProcessReplaced { node });
             }
+            BusReport::Outdated { peer } => {
+                let node = NodeId::new(peer);
+                self.detect(failover::Event::Outdated { node });
+            }
             BusReport::Met {
                 peer,
                 cluster,

@@ -90,7 +90,7 @@ fn bus_messages_of_accepted_peers_decode_and_encode_unchanged() {
         let stream = files.get(Path::new("dialler.stream"));
         stream.is_some_and(|it| is_accepted_peer(it))
     });
-    assert!(releases.iter().any(|it| it.name == "0.10.0"));
+    assert!(releases.iter().any(|it| it.name == "0.10.0-b28a47c"));
     for release in releases {
         let mut files = release.files("bus");
         files.retain(|path, _| path.extension().is_some_and(|it| it == "msgpack"));

@@ -1,10 +1,12 @@
 //! Tests that an entry above [`ClusterVersion::PREVIOUS`] requires every member to support it.
 
 use super::*;
+use crate::topology::MemberKey;
 use crate::version::{ClusterVersion, Feature};
 
-fn new_entry() -> Proposal {
-    let (node, key) = (node(1), None);
+/// A key that the node has already would be confirmed without an entry.
+fn new_entry(key: u8) -> Proposal {
+    let (node, key) = (node(1), Some(MemberKey([key; 32])));
     Proposal::Change(Change::SetMemberKey { node, key })
 }
 
@@ -38,7 +40,7 @@ fn old_member_or_leader_blocks_new_entries() {
     for (old, proposer) in [(other, leader), (other, follower), (leader, follower)] {
         net.announce_versions(Some(old));
         assert_eq!(
-            net.propose(proposer, new_entry()),
+            net.propose(proposer, new_entry(1)),
             Err(Refusal::NeedsUpgrade(node(old)))
         );
     }
@@ -49,7 +51,7 @@ fn old_member_or_leader_blocks_new_entries() {
         applied,
         "an upgrade alone writes no entry"
     );
-    net.propose(follower, new_entry()).unwrap();
+    net.propose(follower, new_entry(1)).unwrap();
     net.tick(10);
     assert_eq!(
         net.machine(other).topology().version(),
@@ -64,9 +66,9 @@ fn down_member_blocks_only_the_first_use() {
         net.announce_versions(None);
         net.event(node(leader), Event::LinkLost { node: node(other) });
         net.event(node(leader), super::reachability(node(other), true));
-        assert_eq!(net.propose(follower, new_entry()), expected);
+        assert_eq!(net.propose(follower, new_entry(2)), expected);
         net.announce_versions(None);
-        net.propose(follower, new_entry()).unwrap();
+        net.propose(follower, new_entry(1)).unwrap();
     }
 }
 
@@ -80,7 +82,7 @@ fn old_node_cannot_join_once_a_new_entry_is_appended() {
         node(leader),
         Event::Propose {
             client: 100,
-            proposal: new_entry(),
+            proposal: new_entry(1),
         },
     );
     net.event(

@@ -59,7 +59,7 @@ fn health_is_unavailable_only_if_slots_or_the_quorum_are_down() {
 #[test]
 fn a_peers_problem_counts_until_its_summary_expires() {
     let (mut console, now) = (Console::default(), Instant::now());
-    let message = r#"{"summary":{"problem":"disk full","added_later":1}}"#;
+    let message = r#"{"summary":{"state":"later","write_refusal":"later","cause":"disk full","problem":"disk full","added_later":1}}"#;
     console.record_reply(now, id(2), reply(message));
     let problems = |now| view(&console, now, &report(&[])).assessment.problems;
     assert_eq!(

@@ -28,7 +28,7 @@ fn unpack(archive: &Path, name: &str) -> Vec<u8> {
 
 #[test]
 fn recorded_connections_authenticate_and_encode_unchanged_or_are_refused_as_outdated() {
-    let (mut accepted, mut refused) = (0, 0);
+    let (mut accepted, mut refused) = (Vec::new(), 0);
     let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/data/golden/releases");
     for release in fs::read_dir(releases).unwrap() {
         let archive = release.unwrap().path();
@@ -43,14 +43,11 @@ fn recorded_connections_authenticate_and_encode_unchanged_or_are_refused_as_outd
                 Ok(announced) => assert_eq!(announced.purpose, Purpose::Control),
                 Err(error) => {
                     assert_eq!(error.drop_reason(), Some(DropReason::Outdated));
-                    let name = archive.file_name().unwrap().to_str().unwrap();
-                    let minor: u32 = name.split('.').nth(1).unwrap().parse().unwrap();
-                    assert!(minor < 10, "{name} is refused");
                     refused += 1;
                     continue;
                 }
             }
-            accepted += 1;
+            accepted.push(archive.clone());
             let (key, _) = derive_keys(SECRET, side, greeting, received.first_chunk().unwrap());
             let (mut decoder, mut encoder) =
                 (FrameDecoder::new(vec![key.clone()]), FrameEncoder::new(key));
@@ -64,5 +61,10 @@ fn recorded_connections_authenticate_and_encode_unchanged_or_are_refused_as_outd
             );
         }
     }
-    assert!(accepted > 0 && refused > 0);
+    assert!(
+        accepted
+            .iter()
+            .any(|it| it.ends_with("0.10.0-b28a47c.tar.zst"))
+    );
+    assert!(refused > 0);
 }

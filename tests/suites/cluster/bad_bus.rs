@@ -5,6 +5,7 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 
+use almandine_cluster::version::{ClusterVersion, UPGRADE_STEP};
 use almandine_storage::Rng;
 use almandine_tests::cluster::{Cluster, Plan};
 use almandine_tests::process::wait_until;
@@ -15,6 +16,8 @@ use crate::cluster::fixture::{TIMEOUT, info, pair};
 const WRONG_SECRET: &str = "it uses a different cluster-secret";
 /// Bytes of a greeting, the first message on a connection: magic, version, node, nonce.
 const GREETING: usize = 4 + 1 + 20 + 32;
+/// The position of the cluster version in a greeting.
+const VERSION_AT: usize = 46;
 /// Bytes of a frame header after the length: version, kind, cluster, counter, authentication tag.
 const HEADER: usize = 1 + 1 + 20 + 8 + 32;
 
@@ -48,6 +51,9 @@ fn connect(bus: SocketAddr) -> TcpStream {
 fn greeting(rng: &mut Rng) -> Vec<u8> {
     let mut greeting = b"ALMB\x01".to_vec();
     greeting.extend((0..52).map(|_| rng.below(256) as u8));
+    greeting[25..][..8].copy_from_slice(b"process:");
+    greeting[VERSION_AT - 5..VERSION_AT].copy_from_slice(b"vers:");
+    greeting[VERSION_AT] = ClusterVersion::PREVIOUS.0;
     greeting
 }
 
@@ -106,6 +112,15 @@ fn invalid_traffic_is_dropped_and_counted() {
     future_version[4] = 9;
     send(bus, &future_version);
     wait_for_drops(&cluster, 0, "version", 1);
+    cluster.allow_warning(UPGRADE_STEP);
+    let mut outdated = greeting(&mut rng);
+    outdated[VERSION_AT] -= 1;
+    send(bus, &outdated);
+    wait_for_drops(&cluster, 0, "outdated", 1);
+    assert!(wait_until(TIMEOUT, || cluster
+        .node(0)
+        .log()
+        .contains(UPGRADE_STEP)));
     // Frames that are too short, too long, and far too long.
     for length in [0u32, 10, 5 << 20, u32::MAX] {
         let mut bytes = greeting(&mut rng);

@@ -177,13 +177,21 @@ fn a_new_cluster_adopts_megabytes_of_definitions_from_a_snapshot() {
 fn a_new_cluster_with_a_password_adopts_the_indexes_of_a_snapshot() {
     let mut node = start_node(&[]);
     ask(&node, "FT.CREATE kept SCHEMA t TEXT; SAVE");
-    node.restart(&["--cluster-enabled", "yes", "--requirepass", "secret"]);
+    let args = ["--cluster-enabled", "yes", "--requirepass", "secret"];
+    node.restart(&args);
+    // A node that is alone registers no key.
+    let other = start_node(&args);
+    let meet = format!(
+        "AUTH secret; CLUSTER MEET 127.0.0.1 {}",
+        other.address().port()
+    );
+    assert_eq!(ask(&node, &meet), "OK");
     let shows = |line: &str, text: &str| {
         wait_until(TIMEOUT, || {
             ask(&node, &format!("AUTH secret; {line}")).contains(text)
         })
     };
-    assert!(shows("INFO cluster", "members_with_key:1"));
+    assert!(shows("INFO cluster", "members_with_key:2"));
     assert_eq!(
         ask(&node, "AUTH secret; CLUSTER ADDSLOTSRANGE 0 16383"),
         "OK"

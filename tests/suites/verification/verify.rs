@@ -324,7 +324,9 @@ fn a_redis_primary_is_never_sent_a_probe() {
     let (code, report) = verify(replica.address().port(), &[]);
     assert_eq!(code, Some(3), "{report:#}");
     assert!(
-        report["unverified"].to_string().contains("another server"),
+        report["unverified"]
+            .to_string()
+            .contains("not an Almandine node"),
         "{report:#}"
     );
 }

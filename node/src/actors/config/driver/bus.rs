@@ -38,17 +38,14 @@ impl ClusterDriver {
                 version,
                 process,
             } => {
-                self.publish_process(NodeId::new(peer), process);
-                let remote = address.ip();
-                self.link_up(
-                    NodeId::new(peer),
-                    Connection {
-                        remote,
-                        local,
-                        version,
-                    },
-                    is_outbound,
-                );
+                let (peer, remote) = (NodeId::new(peer), address.ip());
+                self.publish_process(peer, process);
+                let connection = Connection {
+                    remote,
+                    local,
+                    version,
+                };
+                self.link_up(peer, connection, is_outbound);
             }
             BusReport::LinkLost { peer } => {
                 let peer = NodeId::new(peer);

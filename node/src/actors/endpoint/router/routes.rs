@@ -55,21 +55,20 @@ impl Routes for ConnectionRoutes<'_> {
                 .insert(inbox.key.client);
             return None;
         };
+        let kind = match primary {
+            Peer::Foreign(_) => OwnerKind::Foreign,
+            _ => OwnerKind::Almandine,
+        };
         // An attachment on a former primary is about to be dropped.
+        let is_on_primary = |id| {
+            router
+                .attachments
+                .get(&id)
+                .is_some_and(|it| it.peer == *primary)
+        };
         attachment
-            .is_none_or(|id| {
-                router
-                    .attachments
-                    .get(&id)
-                    .is_some_and(|known| known.peer == *primary)
-            })
-            .then(|| Owner {
-                epoch,
-                kind: match primary {
-                    Peer::Foreign(_) => OwnerKind::Foreign,
-                    _ => OwnerKind::Almandine,
-                },
-            })
+            .is_none_or(is_on_primary)
+            .then_some(Owner { epoch, kind })
     }
 
     fn is_down(&self, shard: ShardId) -> bool {

@@ -190,11 +190,13 @@ fn the_endpoint_of_a_replica_matches_in_resp2() {
 }
 
 #[test]
+#[ignore = "needs the time of the nightly job"]
 fn the_endpoint_of_a_replica_matches_in_resp3() {
     run_all(Protocol::Resp3, start_group, &["endpoint.txt"]);
 }
 
 #[test]
+#[ignore = "needs the time of the nightly job"]
 fn the_whole_databases_of_a_cluster_match() {
     run_all(
         Protocol::Resp3,

@@ -64,6 +64,7 @@ fn memory_is_compacted_when_that_is_enabled_or_requested() {
 }
 
 #[test]
+#[ignore = "needs the time of the nightly job"]
 fn resident_memory_stays_near_the_limit_while_sizes_types_and_ttls_shift() {
     let limit = scale("SOAK_MAXMEMORY_MIB", 128) << 20;
     let end = Instant::now() + Duration::from_secs(60 * scale("SOAK_MINUTES", 0));

@@ -147,7 +147,7 @@ fn run_round(trial: &mut Trial, rng: &mut Rng) -> Done {
         })
     };
     if let Err(error) = recover(trial) {
-        if !(has_second_fault && awaits_operator(trial)) {
+        if !(has_second_fault && awaits_operator(trial, stopped)) {
             return Err(error);
         }
         let code = trial.exit_code_of(&["failover", "--yes"], trial.nodes[0].port)?;
@@ -159,17 +159,20 @@ fn run_round(trial: &mut Trial, rng: &mut Rng) -> Done {
     endpoint::resume(trial)
 }
 
-/// Whether a durable shard without an AOF has lost its only in-sync copy, while a replica outside that set still has its
+/// Whether a durable shard without an AOF has lost every in-sync copy, while a replica outside that set still has its
 /// data in memory. The manual promises no automatic recovery then: either copy may lack acknowledged writes.
-fn awaits_operator(trial: &Trial) -> bool {
-    let is_waiting = |node: &Host| {
+/// `stopped` is the node whose process the first fault has ended.
+fn awaits_operator(trial: &Trial, stopped: Option<usize>) -> bool {
+    let is_waiting = |(number, node): (usize, &Host)| {
         let states = ["group_state", "shard_state"].map(|it| node.info("replication", it));
-        states.contains(&"waiting".to_owned()) && node.info("replication", "insync_replicas") == "0"
+        let restarted_replicas = usize::from(stopped.is_some_and(|it| it != number));
+        let in_sync = node.info("replication", "insync_replicas").parse::<usize>();
+        states.contains(&"waiting".to_owned()) && in_sync.is_ok_and(|it| it <= restarted_replicas)
     };
     trial.setting.mode == Mode::Durable
         && trial.setting.persistence != Persistence::Aof
         && os::log().contains("the primary restarted without its latest writes")
-        && trial.nodes.iter().any(is_waiting)
+        && trial.nodes.iter().enumerate().any(is_waiting)
 }
 
 /// A second draw favours the primaries.

@@ -28,13 +28,15 @@ fn layouts_that_once_failed_survive_every_loss_that_status_has_not_called_fatal(
 #[test]
 fn schedules_that_once_failed_pass() {
     // Twice each: a forgotten node took all slots, and a restored cluster lacked a replica after an early failover.
-    // Last: after two takeovers with the same epoch, the loser passed for a synced replica.
+    // After two takeovers with the same epoch, the loser passed for a synced replica. Last: a restarted primary
+    // served while the promotion that it had proposed was still pending.
     for seed in [
         1_798_724_591,
         1_798_735_562,
         1_798_734_066,
         1_798_734_180,
         479_060_143,
+        3_066_376_808,
     ] {
         run_seed(seed).unwrap_or_else(|reason| panic!("seed {seed}: {reason}"));
     }

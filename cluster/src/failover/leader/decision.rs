@@ -83,9 +83,10 @@ impl Leader {
 
     /// Advances the failovers, if a check is due. This node's own voter gets its fences without a message.
     pub(in crate::failover) fn check_failovers(&mut self, voter: &mut Voter, cx: &mut Context<'_>) {
-        if !std::mem::take(&mut self.needs_check) {
+        if !self.needs_check {
             return;
         }
+        self.needs_check = false;
         let leader_since = self.leader_since.unwrap_or(cx.now);
         self.leader_since = cx.local.runs_failovers().then_some(leader_since);
         let due = match self.leader_since {

@@ -182,6 +182,10 @@ impl Lease {
             (_, Some(data)) if data.is_complete && !self.restart.is_verified => {
                 Some(Reason::Unverified)
             }
+            _ if self.restart.has_open_offer(local) => {
+                self.restart.withdraw_offer(cx.now, local);
+                Some(Reason::Unverified)
+            }
             _ => None,
         };
         let Some(state) = &mut self.state else {

@@ -11,7 +11,7 @@ use crate::failover::context::is_recent;
 use crate::failover::{Context, DataState, LocalView, Priority};
 use crate::id::{NodeId, ShardId};
 use crate::planted::Bug;
-use crate::topology::AckMode;
+use crate::topology::{AckMode, Change, InSync, Shard};
 
 /// Interval between proposals of the same promotion.
 const PROPOSAL_MS: u64 = 1000;
@@ -21,9 +21,23 @@ const PROPOSAL_MS: u64 = 1000;
 pub(super) struct Restart {
     /// The node's files need no comparison any more.
     pub(super) is_verified: bool,
-    proposed_at: Option<u64>,
+    offer: Option<Offer>,
     /// Only replies to ping cycles after this one count.
     after_cycle: u64,
+}
+
+/// The promotion of a replica that this primary has proposed. It may be committed until the shard changes.
+#[derive(Debug, Clone, Copy)]
+struct Offer {
+    epoch: u64,
+    revision: u64,
+    next_proposal_at: u64,
+}
+
+impl Offer {
+    fn is_open(self, shard: &Shard) -> bool {
+        (self.epoch, self.revision) == (shard.epoch, shard.revision)
+    }
 }
 
 impl Restart {
@@ -32,7 +46,7 @@ impl Restart {
     pub(super) fn new(incarnation: u64) -> Restart {
         Restart {
             is_verified: incarnation <= 1 || Bug::UncomparedOffset.is_planted(),
-            proposed_at: None,
+            offer: None,
             after_cycle: 0,
         }
     }
@@ -74,11 +88,38 @@ impl Restart {
 
     /// Proposes the promotion of a replica that has more data. This node holds no lease, so none has to expire first.
     pub(super) fn yield_to(&mut self, id: ShardId, replica: NodeId, cx: &mut Context<'_>) {
-        let is_due = self.proposed_at.is_none_or(|at| cx.now >= at + PROPOSAL_MS);
+        let is_due = self.offer.is_none_or(|it| cx.now >= it.next_proposal_at);
         if is_due && let Some(shard) = cx.local.shard(id) {
-            self.proposed_at = Some(cx.now);
+            self.offer = Some(Offer {
+                epoch: shard.epoch,
+                revision: shard.revision,
+                next_proposal_at: cx.now + PROPOSAL_MS,
+            });
             let reason = "it has more data than the restarted primary";
             cx.local.promote(id, shard.epoch, replica, reason);
+        }
+    }
+
+    /// Returns whether a promotion that this primary has proposed may still be committed. It must not serve until that is
+    /// decided, even if the replica has lost its lead meanwhile, because the replica would lack the new writes.
+    pub(super) fn has_open_offer(&self, local: &LocalView) -> bool {
+        let shard = local.primary_shard().and_then(|id| local.shard(id));
+        (self.offer.zip(shard)).is_some_and(|(offer, shard)| offer.is_open(shard))
+    }
+
+    /// Proposes a new revision of the shard. Once that is applied, no earlier proposal of this node can be.
+    pub(super) fn withdraw_offer(&mut self, now: u64, local: &mut LocalView) {
+        if let Some(offer) = self.offer.as_mut().filter(|it| now >= it.next_proposal_at)
+            && let Some((id, shard)) = local.member_shard()
+        {
+            offer.next_proposal_at = now + PROPOSAL_MS;
+            local.propose(Change::SetInSync(InSync {
+                shard: id,
+                expected_epoch: shard.epoch,
+                expected_revision: shard.revision,
+                ack_mode: shard.ack_mode,
+                replicas: shard.in_sync.clone(),
+            }));
         }
     }
 }

@@ -233,3 +233,12 @@ fn capabilities_match_their_golden_file() {
     assert_eq!(expected.encode(), golden);
     assert_eq!(Capabilities::decode(golden, 11), Some(expected));
 }
+
+#[test]
+fn the_capabilities_that_a_node_of_cluster_version_18_sent_keep_their_bytes() {
+    let golden = include_bytes!("../../../tests/data/golden/capabilities-18.msgpack");
+    let decoded = Capabilities::decode(golden, 0).unwrap();
+    assert_eq!(decoded.parameters["timeout"].text, "60");
+    assert_eq!(decoded.clients, (1, 10_000));
+    assert_eq!(decoded.encode(), golden);
+}

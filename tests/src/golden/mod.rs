@@ -25,7 +25,7 @@
 //! ```text
 //!   migration-4.hex               the migration messages, one per line
 //!   *.msgpack, endpoint-11        the messages, records and log entries that a version has added
-//!   capabilities.msgpack          the reply to a rehearsal
+//!   capabilities-18.msgpack       a server's reply to a rehearsal; capabilities.msgpack is made up, with every field
 //!   search-16, console-*          a log entry of search, and a node's report
 //!   backup-1, backup-2, backup-3  backups of two shards; the last has one database
 //!   recording-1                   a recording with a failover

@@ -98,9 +98,18 @@ impl Context<'_> {
                 stop: self.own.stop,
                 emptied: self.emptied_members(),
                 has_unfit_standby: self.local.health().has_unfit_standby,
+                would_change_mode: self.would_change_mode(),
             };
         }
         self.standings.peer_standing(node, self.now)
+    }
+
+    fn would_change_mode(&self) -> bool {
+        let local = &*self.local;
+        local.settings().is_durable_by_default()
+            && local.is_linked()
+            && !local.is_durable()
+            && (local.topology()).is_some_and(|it| it.is_async() && !it.has_chosen_async())
     }
 
     fn own_gap(&self) -> Option<Gap> {

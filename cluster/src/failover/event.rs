@@ -116,6 +116,10 @@ pub struct HealthSample {
     /// Whether the node persists only by snapshots and has yet to save keys that it received from another node.
     pub lacks_snapshot: bool,
     pub has_aof: bool,
+    /// Whether the node fsyncs each write before it replies or confirms.
+    pub syncs_writes: bool,
+    /// Whether it did so up to the end of its previous process, so that its files had every write that it has confirmed.
+    pub has_synced_aof: bool,
     /// Whether the node has neither an AOF nor save points.
     pub is_diskless: bool,
     /// Whether the node's previous process stopped cleanly, with all of its data in its files.
@@ -144,6 +148,8 @@ pub enum Effect {
     /// These members of the in-sync set (the replicas that must confirm each write) lag and do not count toward
     /// `min-insync`.
     Lagging(BTreeSet<NodeId>),
+    /// Whether this primary accepts writes alone, although `min-insync auto` would ask for a second copy.
+    MinInSyncWaived(bool),
     /// Propose this change to the Raft log.
     Propose(Change),
     /// Propose the removal of this dead member.

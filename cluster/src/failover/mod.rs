@@ -9,6 +9,9 @@
 //!                restart.rs          after a restart: whether another member has more data
 //!                incomplete_data.rs  after a loss of data: which copy serves
 //!                in_sync.rs          which replicas its replies wait for
+//!                lags.rs             which of them lag
+//!                minimum.rs          how many of them it needs
+//!                mode.rs             whether it waits for any
 //!                readmission.rs      how long a failing replica stays out of that set
 //!                predecessor.rs      after a promotion without complete data
 //!                retention.rs        keeps the former primary promotable after a switchover

@@ -58,9 +58,13 @@ pub struct Settings {
     pub shard_size: ShardSize,
     pub two_node_policy: TwoNodePolicy,
     pub ack_mode: AckMode,
+    /// Whether the operator has set `ack-mode`.
+    pub is_ack_mode_explicit: bool,
     /// `min-insync`: with fewer in-sync nodes (those that have every acknowledged write), counting the primary, pending
     /// writes are not acknowledged.
     pub min_insync: usize,
+    /// Whether `min-insync` is `auto`, which raises it from 1 in a large shard.
+    pub has_auto_min_insync: bool,
     /// `min-replicas-to-write`.
     pub min_replicas: usize,
     /// `isr-timeout`: how long an in-sync replica may lag.
@@ -75,6 +79,10 @@ impl Settings {
     pub(super) fn replica_validity_ms(&self) -> u64 {
         let factor = self.replica_validity_factor;
         factor.map_or(u64::MAX, |it| it.saturating_mul(self.node_timeout_ms))
+    }
+
+    pub(super) fn is_durable_by_default(&self) -> bool {
+        self.ack_mode == AckMode::Durable && !self.is_ack_mode_explicit
     }
 
     /// How many nodes a shard needs to accept writes.
@@ -102,7 +110,9 @@ impl Default for Settings {
             shard_size: ShardSize::Undeclared,
             two_node_policy: TwoNodePolicy::PrimarySurvives,
             ack_mode: AckMode::Async,
+            is_ack_mode_explicit: true,
             min_insync: 1,
+            has_auto_min_insync: false,
             min_replicas: 0,
             isr_timeout_ms: 1000,
             migration_barrier: Some(1),

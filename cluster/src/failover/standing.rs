@@ -33,6 +33,9 @@ pub struct Standing {
     pub(super) emptied: Vec<NodeId>,
     /// The sender is a primary at one of two sites, and has found that its shard at the standby could not take over.
     pub(super) has_unfit_standby: bool,
+    /// The sender is a replica without an `ack-mode`, and would make its async shard durable if it were promoted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) would_change_mode: bool,
 }
 
 /// Why a replica may lack writes that an absent member has in its files.
@@ -181,6 +184,7 @@ mod tests {
                 }),
                 emptied: vec![NodeId::new([1; 20])],
                 has_unfit_standby: true,
+                would_change_mode: false,
             })
         });
         let golden = include_bytes!("../../../tests/data/golden/standing-17.msgpack");

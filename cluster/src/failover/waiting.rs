@@ -2,7 +2,7 @@
 //! complete data apply the same rules.
 //!
 //! A wait ends `cluster-return-timeout` after the member was last heard from, and lasts while the member loads its files.
-//! Durable mode never gives up on a member for a copy that may lack acknowledged writes.
+//! Durable mode gives up on a member, for a copy that may lack acknowledged writes, only if it is known to be empty.
 
 use super::standing::Gap;
 use super::{Context, DataState};
@@ -44,7 +44,7 @@ pub(super) fn awaits_better_copy(
         return primary_data.is_some()
             || members.any(|node| match cx.fresh_report(node) {
                 Some(theirs) => theirs.is_complete,
-                None => !has_given_up_on(node, cx),
+                None => is_awaited(node, shard, cx),
             });
     }
     if primary_data.is_some_and(|it| !it.is_complete) || has_given_up_on(primary, cx) {
@@ -79,6 +79,14 @@ fn has_seen_serving(primary: NodeId, cx: &Context<'_>) -> bool {
     }
 }
 
+/// Returns whether an incomplete copy must wait for this absent member.
+pub(super) fn is_awaited(node: NodeId, shard: &Shard, cx: &Context<'_>) -> bool {
+    match shard.ack_mode {
+        AckMode::Durable => !is_emptied(node, cx),
+        AckMode::Async => !has_given_up_on(node, cx),
+    }
+}
+
 /// Returns whether the wait for a member is over: it is known to be empty, or it has not served in time.
 pub(super) fn has_given_up_on(node: NodeId, cx: &Context<'_>) -> bool {
     let is_absent = node != cx.local.id() && cx.fresh_report(node).is_none();
@@ -101,7 +109,7 @@ pub(super) fn is_overdue(node: NodeId, cx: &Context<'_>) -> bool {
 
 /// Returns whether an absent member saves no files, and no voter has seen it run since its own start, as after a
 /// power loss. A member that one of them has merely lost contact with may still have the data in memory.
-fn is_emptied(node: NodeId, cx: &Context<'_>) -> bool {
+pub(super) fn is_emptied(node: NodeId, cx: &Context<'_>) -> bool {
     let is_heard =
         |voter: &NodeId| *voter != cx.local.id() && cx.detector.is_responsive(*voter, cx.now);
     let mut voters = cx.local.voters().filter(is_heard);

@@ -5,9 +5,12 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Role, Shard, Topology};
+use super::{Change, Role, SettingKind, SettingValue, SettingsUpdate, Shard, Topology};
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
+
+/// The name of the cluster-wide option that records a choice of async mode.
+const CHOSEN_MODE: &[u8] = b"default-ack-mode";
 
 /// When a primary acknowledges a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -74,6 +77,32 @@ impl Shard {
 }
 
 impl Topology {
+    /// Returns what `min-insync auto` means in a shard: two copies, if that leaves a data node to spare.
+    pub fn auto_min_insync(&self, id: ShardId) -> usize {
+        if self.replicas(id).count() >= 2 { 2 } else { 1 }
+    }
+
+    /// Whether no shard with slots is durable.
+    pub(crate) fn is_async(&self) -> bool {
+        let mut shards = self.shards.values();
+        shards.all(|it| it.ack_mode == AckMode::Async || it.slots.is_empty())
+    }
+
+    /// Whether nodes without an `ack-mode` leave their shards async. One durable shard voids that, so that a node which
+    /// is a cache by mistake cannot weaken a whole cluster.
+    pub(crate) fn has_chosen_async(&self) -> bool {
+        let key = SettingKind::Option.key(CHOSEN_MODE);
+        self.settings().get(&key).is_some() && self.is_async()
+    }
+
+    pub(crate) fn choice_of_async() -> Change {
+        let value = SettingValue::Defined(AckMode::Async.name().into());
+        Change::Settings(SettingsUpdate {
+            entries: [(SettingKind::Option.key(CHOSEN_MODE), Some(value))].into(),
+            ..SettingsUpdate::default()
+        })
+    }
+
     pub(super) fn set_in_sync(&mut self, update: &InSync) -> Result<(), Refusal> {
         let id = update.shard;
         let is_replica = |node: &NodeId| self.role(*node) == Some(Role::Replica(id));

@@ -24,7 +24,7 @@ pub const HOME_REGION: &str = "cluster-home-region";
 /// The kind of object that a setting configures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SettingKind {
-    /// An option that controls how settings are shared across the cluster.
+    /// An option of the whole deployment that is no parameter, such as how settings are shared.
     Option,
     Parameter,
     Role,

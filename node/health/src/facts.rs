@@ -226,12 +226,14 @@ impl Facts {
             let replicas = self.replicas_of(primary);
             let synced = replicas.filter(|&it| self.nodes[it].state() == State::Up);
             let (successors, other_replicas) = synced.partition(|&it| settings(it).is_promotable);
+            let own = settings(primary);
             Copies {
                 primary,
                 successors,
                 other_replicas,
-                required_replicas: settings(primary).required_replicas,
-                is_durable: settings(primary).is_durable,
+                required_replicas: own.required_replicas.max(own.in_sync_replicas),
+                is_durable: own.is_durable,
+                continues_alone: own.continues_alone,
             }
         };
         let is_running = |it: &NodeFacts| !it.is_suspected && it.error.is_none();

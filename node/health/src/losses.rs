@@ -16,6 +16,8 @@ pub struct Copies {
     /// How many replicas the primary needs to accept writes.
     pub required_replicas: usize,
     pub is_durable: bool,
+    /// Whether the durable primary of a pair would continue without its replica.
+    pub continues_alone: bool,
 }
 
 impl Copies {
@@ -111,8 +113,10 @@ impl Redundancy {
             }
             // The primary of a pair needs no lease. It needs a quorum only to remove its replica from the in-sync set.
             _ => {
-                let needed =
-                    |it: &Copies| Vec::from_iter(it.all().take(1 + usize::from(it.is_durable)));
+                let needed = |it: &Copies| {
+                    let needs_replica = it.is_durable && !it.continues_alone;
+                    Vec::from_iter(it.all().take(1 + usize::from(needs_replica)))
+                };
                 (1, self.shards.iter().flat_map(needed).collect())
             }
         };

@@ -197,8 +197,12 @@ pub struct FailoverSettings {
     /// Whether its configuration allows an automatic promotion.
     pub is_promotable: bool,
     pub is_durable: bool,
-    /// How many replicas it needs to accept writes as a primary.
+    /// How many replicas it needs to accept writes as a primary, however small its shard becomes.
     pub required_replicas: usize,
+    /// How many replicas must be in sync at the shard's present size.
+    pub in_sync_replicas: usize,
+    /// Whether it would continue without its replica as the durable primary of a pair.
+    pub continues_alone: bool,
 }
 
 /// What a node reports about its limits and its background work.

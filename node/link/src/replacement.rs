@@ -129,14 +129,14 @@ impl Replacement {
 pub fn optional_turn(
     topology: &Topology,
     node: NodeId,
-    min_insync: u32,
+    min_insync: usize,
     is_linked: impl Fn(NodeId) -> bool,
 ) -> Option<usize> {
     let id = topology.role(node)?.shard()?;
     let shard = topology.shards().get(&id)?;
     let replicas = Vec::from_iter(topology.replicas(id).map(|(node, _)| node));
-    let is_needed = shard.ack_mode == AckMode::Durable
-        && shard.in_sync.len() < replicas.len().max(min_insync as usize);
+    let is_needed =
+        shard.ack_mode == AckMode::Durable && shard.in_sync.len() < replicas.len().max(min_insync);
     let are_linked = replicas.iter().all(|&it| it == node || is_linked(it));
     let is_free = are_linked && !is_needed && shard.external_primary.is_none();
     replicas.iter().position(|&it| is_free && it == node)

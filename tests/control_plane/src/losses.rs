@@ -287,6 +287,7 @@ fn redundancy(world: &World) -> Result<Redundancy, String> {
             .member(shard.primary)
             .filter(|it| it.kind == Kind::Data)?;
         Some(Copies {
+            continues_alone: false,
             primary: world.host_of(shard.primary)?,
             successors: hosts(topology.replicas(id).map(|(node, _)| node).collect()),
             other_replicas: Vec::new(),

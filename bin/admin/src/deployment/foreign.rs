@@ -29,8 +29,8 @@ pub(super) fn report(node: &Node) -> NodeHealth {
         },
         failover: Some(FailoverSettings {
             is_promotable: node.number("slave_priority") != Some(0),
-            is_durable: false,
             required_replicas,
+            ..FailoverSettings::default()
         }),
         ..NodeHealth::default()
     }

@@ -6,7 +6,7 @@ use super::Leader;
 use super::region_delay::{awaits_other_region, is_preferred_neighbour, waits_for_region};
 use crate::failover::context::is_recent;
 use crate::failover::standing::Gap;
-use crate::failover::waiting::awaits_better_copy;
+use crate::failover::waiting::{awaits_better_copy, is_emptied};
 use crate::failover::{Context, DataState, Position, VOTER_LEASE_MS};
 use crate::id::{NodeId, ShardId};
 use crate::planted::Bug;
@@ -36,7 +36,11 @@ impl Leader {
             let rank = match shard.ack_mode {
                 // Every in-sync replica has all acknowledged writes, so fitness costs nothing. They share one history,
                 // whichever primary they last replicated from.
-                AckMode::Durable => (data.is_fit() && !is_impaired, 0, offset),
+                AckMode::Durable => (
+                    data.is_complete,
+                    u64::from(data.is_fit() && !is_impaired),
+                    offset,
+                ),
                 AckMode::Async => (data.is_complete, epoch, offset),
             };
             let remoteness = cx.local.remoteness(primary, node);
@@ -73,7 +77,7 @@ impl Leader {
             (false, AckMode::Async) => {
                 cx.standing_of(node).gap == Some(Gap::LostTail) && !shard.is_stale(node)
             }
-            (false, AckMode::Durable) => false,
+            (false, AckMode::Durable) => shard.may_promote(node) && is_emptied(shard.primary, cx),
         };
         has_data
             && data.is_promotable()

@@ -267,9 +267,10 @@ fn assert_may_succeed(shard: &Shard, candidate: NodeId, cx: &Context<'_>) {
     );
     assert!(
         is_complete
-            || (shard.ack_mode == AckMode::Async && cx.fresh_report(primary).is_none())
+            || (cx.fresh_report(primary).is_none()
+                && (shard.ack_mode == AckMode::Async || cx.local.is_diskless(primary)))
             || Bug::IncompletePrimary.is_planted(),
-        "incomplete data replaces only an absent primary, and never in durable mode"
+        "incomplete data replaces only an absent primary, and in durable mode only one without files"
     );
 }
 

@@ -9,6 +9,12 @@
 //! The set in the log never shrinks below `min-insync`. Instead the primary reports the replicas that lag and refuses
 //! writes, so those replicas keep every acknowledged write and stay eligible (Kafka's eligible leader replicas).
 //!
+//! Where every write is fsynced before its reply, two more rules keep a shard serving:
+//!
+//! - The last replica leaves the set only when a write waits for it. Until then it could still take over.
+//! - The primary of a pair continues without its replica although it cannot commit the removal, because nothing is
+//!   promoted there without its vote or an operator's FORCE. It proposes the removal when the replica returns.
+//!
 //! A replica does not join while it reports an impairment or waits for its [`Readmission`], unless writes are refused
 //! without it.
 //!
@@ -21,25 +27,25 @@
 //! - A restarted primary has forgotten its proposals. It waits for all replicas until its log is known to be current
 //!   and a new proposal has been committed, which invalidates the earlier ones.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::Primary;
+use super::lags::Lags;
+use super::minimum::Minimum;
+use super::mode::ModeChoice;
 use super::predecessor::Predecessor;
 use super::readmission::{Failure, Readmission};
 use super::retention::Retention;
-use crate::failover::{Context, Detector, Effect, LocalView, Message, Stage, Standings};
+use crate::failover::{Context, Effect, LocalView, Message, Stage};
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::planted::Bug;
 use crate::topology::{AckMode, Change, InSync, Role, Shard, Topology};
-use crate::view::Verdict;
 
 /// Maximum lag in bytes at which a replica may start to join the in-sync set, since writes then wait for it.
 const JOIN_LAG_MAX: u64 = 1 << 20;
 /// How long a proposal may take before it is made again.
 const PROPOSAL_MS: u64 = 5000;
-/// A longer gap between samples is a local stall and does not count as replica lag.
-const STALL_MS: u64 = 200;
 
 /// A sample of the replication offsets of a primary and its replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -54,6 +60,8 @@ pub struct ReplicationProgress {
     pub differing: BTreeSet<NodeId>,
     /// The primary itself was slow, so linked replicas may take longer than `isr-timeout`.
     pub is_isr_timeout_extended: bool,
+    /// A reply or a message waits for the replicas, or the data has a write that they have not confirmed.
+    pub has_unconfirmed_writes: bool,
 }
 
 impl ReplicationProgress {
@@ -66,8 +74,8 @@ impl ReplicationProgress {
 /// Maintains the in-sync set while this node is a primary.
 #[derive(Debug, Default)]
 pub(super) struct InSyncTracker {
-    /// The configured mode to propose, if any. A downgrade to async only counts if it is configured on the primary.
-    wanted: Option<AckMode>,
+    mode: ModeChoice,
+    pub(super) minimum: Minimum,
     state: Option<ShardSyncState>,
     /// Whether this node's log has been confirmed as current since startup.
     has_been_current: bool,
@@ -91,7 +99,9 @@ struct ShardSyncState {
     applied_lagging: BTreeSet<NodeId>,
     /// Number of in-sync replicas that do not lag.
     healthy: usize,
-    lag_samples: BTreeMap<NodeId, LagSample>,
+    lags: Lags,
+    /// The replicas that the primary of a pair has stopped waiting for, although they may still be in the set.
+    left_behind: BTreeSet<NodeId>,
     joining: Option<Joining>,
     proposed: Option<Proposed>,
     /// The shard revision for which a proposal from before the restart, or from the former primary, may be in flight.
@@ -99,17 +109,6 @@ struct ShardSyncState {
     readmission: Readmission,
     /// The last replica whose attempt to join has failed. The next one in order gets the next turn.
     failed_last: Option<NodeId>,
-    created_at: u64,
-    sampled_at: u64,
-    /// The primary's offsets for as long as an acknowledgement can be under way, oldest first.
-    in_flight: VecDeque<LagSample>,
-}
-
-/// The primary's offset at time `at`. A replica lags if it does not reach it within `isr-timeout`.
-#[derive(Debug, Clone, Copy)]
-struct LagSample {
-    offset: u64,
-    at: u64,
 }
 
 /// A replica that replies already wait for, but that is not in the in-sync set yet.
@@ -136,8 +135,7 @@ struct Proposed {
 impl Primary {
     /// Handles an operator's choice of `ack-mode`.
     pub(in crate::failover) fn request_mode(&mut self, mode: AckMode, local: &LocalView) {
-        let is_primary = local.primary_shard().is_some();
-        self.in_sync.wanted = (mode == AckMode::Durable || is_primary).then_some(mode);
+        self.in_sync.mode.request(mode, local);
     }
 
     /// Makes the promise of [`Retention`] to the primary, if the shard needs it.
@@ -179,14 +177,14 @@ impl InSyncTracker {
     /// Creates a tracker for a node that starts with `ack_mode` configured.
     pub(super) fn new(ack_mode: AckMode) -> InSyncTracker {
         InSyncTracker {
-            wanted: (ack_mode == AckMode::Durable).then_some(ack_mode),
+            mode: ModeChoice::new(ack_mode),
             ..InSyncTracker::default()
         }
     }
 
-    /// Returns the mode that the shard should have.
-    fn mode(&self, shard: &Shard) -> AckMode {
-        self.wanted.unwrap_or(shard.ack_mode)
+    /// Whether a member of the in-sync set may lack acknowledged writes.
+    pub(super) fn has_left_replica_behind(&self) -> bool {
+        (self.state.as_ref()).is_some_and(|state| !state.left_behind.is_empty())
     }
 
     /// Call this only if this primary has not served.
@@ -210,9 +208,7 @@ impl InSyncTracker {
 
     /// Whether this primary refuses writes because members of the in-sync set lag.
     pub(super) fn lacks_min_insync(&self) -> bool {
-        self.state
-            .as_ref()
-            .is_some_and(|state| !state.lagging.is_empty())
+        (self.state.as_ref()).is_some_and(|state| !state.lagging.is_subset(&state.left_behind))
     }
 
     /// Returns whether this primary has left its cluster without its slots since the last call. A node that is replaced
@@ -255,14 +251,13 @@ impl InSyncTracker {
         let (Some((topology, shard)), Some(state)) = (current, &mut self.state) else {
             // A promotion in a replayed log says nothing about whether this node has served since.
             self.predecessor = Predecessor::of(local).filter(|_| self.has_been_current);
-            // A pending downgrade is void once this node is no longer primary.
-            self.wanted.take_if(|mode| *mode == AckMode::Async);
+            self.mode.forget_downgrade();
             return;
         };
-        // A completed downgrade is cleared. Durable stays wanted, so that it is proposed again after a promotion.
         let is_async = shard.ack_mode == AckMode::Async;
-        self.wanted
-            .take_if(|mode| is_async && *mode == AckMode::Async);
+        if is_async {
+            self.mode.forget_downgrade();
+        }
         let is_promised = |retention: &Retention| retention.promoted(local).is_some();
         if is_starting || self.retention.as_ref().is_some_and(is_promised) {
             state.open_revision = Some(shard.revision);
@@ -272,7 +267,7 @@ impl InSyncTracker {
         state
             .joining
             .take_if(|joining| in_sync.contains(&joining.replica));
-        let min_insync = local.settings().min_insync;
+        let min_insync = self.minimum.nodes(local);
         let healthy = in_sync.difference(&state.applied_lagging).count();
         let before = std::mem::replace(&mut state.healthy, healthy);
         if before + 1 >= min_insync && healthy + 1 < min_insync && !is_async {
@@ -291,7 +286,7 @@ impl InSyncTracker {
     }
 
     fn update_awaited(&mut self, topology: &Topology, shard: &Shard, local: &mut LocalView) {
-        let mode = self.mode(shard);
+        let mode = self.mode.wanted(shard, local);
         let Some(state) = &mut self.state else {
             return;
         };
@@ -308,26 +303,26 @@ impl InSyncTracker {
     /// A primary that has lost data or may be stale must not remove replicas: they may have data that it lacks, and
     /// they cannot sync from it. Call this only while the primary can claim its lease.
     pub(super) fn on_progress(&mut self, progress: &ReplicationProgress, cx: &mut Context<'_>) {
-        let (now, local, detector) = (cx.now, &mut *cx.local, cx.detector);
-        let Some((id, topology)) = local.own_shard() else {
+        self.mode.record_async_choice(cx);
+        let Some((id, topology)) = cx.local.own_shard() else {
             return;
         };
-        let shard = &topology.shards()[&id];
-        let is_reachable = |replica| !detector.suspects_node(replica);
-        let mode = self.mode(shard);
+        let (now, detector, shard) = (cx.now, cx.detector, &topology.shards()[&id]);
+        let mode = self.mode.wanted(shard, cx.local);
+        let min_insync = self.minimum.nodes(cx.local);
         let Some(state) = &mut self.state else {
             return;
         };
         let allowance_ms = detector.longest_allowance_ms();
-        let expected = state.expected_offset(progress.offset, allowance_ms / 2, now);
+        let expected = (state.lags).expected_offset(progress.offset, allowance_ms / 2, now);
         let members = topology.replicas(id).map(|(replica, _)| replica);
         let candidates = members.filter(|&replica| {
             shard.ack_mode == AckMode::Durable
                 && !shard.in_sync.contains(&replica)
-                && is_reachable(replica)
+                && !detector.suspects_node(replica)
                 && keeps_up(progress, replica, expected)
         });
-        let timeout_ms = local.settings().isr_timeout_ms.saturating_add(allowance_ms);
+        let timeout_ms = (cx.local.settings().isr_timeout_ms).saturating_add(allowance_ms);
         let has_left = |node: &NodeId| topology.role(*node) != Some(Role::Replica(id));
         state
             .joining
@@ -335,13 +330,29 @@ impl InSyncTracker {
         // The log refuses a set that names a removed replica, and writes wait for that replica until another set is committed.
         let is_refused =
             (state.proposed.iter()).any(|proposal| proposal.replicas.iter().any(has_left));
-        state.record_progress(progress, detector, now);
-        state.advance_joining(progress, candidates, cx.standings, (now, timeout_ms), local);
+        state.lags.record(&state.in_sync, progress, detector, now);
+        state.advance_joining(progress, candidates, min_insync, timeout_ms, cx);
         let mut replicas = state.desired_set(mode, progress, timeout_ms, now);
-        let is_short = mode == AckMode::Durable && replicas.len() + 1 < local.settings().min_insync;
-        let lagging = shard.in_sync.difference(&replicas).filter(|_| is_short);
-        let lagging: BTreeSet<NodeId> = lagging.copied().collect();
-        replicas.extend(&lagging);
+        let is_durable = mode == AckMode::Durable;
+        let may_be_only_copy = is_durable && min_insync == 1 && cx.local.health().syncs_writes;
+        let is_alone = may_be_only_copy && cx.local.is_in_every_quorum() && !cx.reaches_quorum();
+        if is_alone && progress.has_unconfirmed_writes {
+            let members = topology.replicas(id).map(|(replica, _)| replica);
+            let keeps_pace =
+                |it: &NodeId| replicas.contains(it) && progress.replicas.contains_key(it);
+            state.leave_behind(members.filter(|it| !keeps_pace(it)));
+        }
+        replicas = &replicas - &state.left_behind;
+        if may_be_only_copy && replicas.is_empty() && !progress.has_unconfirmed_writes {
+            replicas = &(&shard.in_sync - &progress.differing) - &state.left_behind;
+        }
+        let is_short = is_durable && replicas.len() + 1 < min_insync;
+        let lagging = match is_short {
+            true => &shard.in_sync - &replicas,
+            false => &shard.in_sync & &state.left_behind,
+        };
+        replicas.extend(lagging.difference(&state.left_behind));
+        let local = &mut *cx.local;
         // `lagging` refuses new writes now; `applied_lagging` abandons pending ones a tick later. Otherwise a write
         // could start after the abandonment and wait forever for the lagging replica.
         state.applied_lagging = std::mem::replace(&mut state.lagging, lagging);
@@ -350,7 +361,9 @@ impl InSyncTracker {
         }
         let differs = mode != shard.ack_mode || replicas != shard.in_sync;
         let is_due = differs || is_refused || state.must_await_all(mode);
-        if is_due && !state.awaits_proposal(now) && !detector.is_stranded(local) {
+        // A proposal that cannot be committed would only delay the one that is due when the quorum returns.
+        let is_futile = is_alone || detector.is_stranded(local);
+        if is_due && !state.awaits_proposal(now) && !is_futile {
             local.propose(state.record_proposal(shard, mode, replicas, now));
         }
         self.update_awaited(&topology, shard, local);
@@ -366,15 +379,13 @@ impl ShardSyncState {
             lagging: BTreeSet::new(),
             applied_lagging: BTreeSet::new(),
             healthy: 0,
-            lag_samples: BTreeMap::new(),
+            lags: Lags::new(now),
+            left_behind: BTreeSet::new(),
             joining: None,
             proposed: None,
             open_revision: None,
             readmission: Readmission::default(),
             failed_last: None,
-            created_at: now,
-            sampled_at: now,
-            in_flight: VecDeque::new(),
         }
     }
 
@@ -390,13 +401,20 @@ impl ShardSyncState {
         mode: AckMode,
         replicas: impl Iterator<Item = NodeId>,
     ) -> BTreeSet<NodeId> {
-        if self.must_await_all(mode) {
-            return replicas.collect();
-        }
         let proposed = self.proposed.iter().flat_map(|proposal| &proposal.replicas);
         let joining = self.joining.iter().map(|joining| &joining.replica);
         let all = self.in_sync.iter().chain(proposed).chain(joining);
-        all.copied().collect()
+        let promotable = match self.must_await_all(mode) {
+            true => BTreeSet::from_iter(replicas),
+            false => all.copied().collect(),
+        };
+        &promotable - &self.left_behind
+    }
+
+    /// Stops waiting for these replicas, until neither the set nor a proposal has them.
+    fn leave_behind(&mut self, replicas: impl Iterator<Item = NodeId>) {
+        self.left_behind.extend(replicas);
+        (self.joining).take_if(|it| self.left_behind.contains(&it.replica));
     }
 
     /// Drops proposals that can no longer succeed because the shard's epoch or revision has changed.
@@ -407,6 +425,9 @@ impl ShardSyncState {
         let is_async = shard.ack_mode == AckMode::Async;
         self.open_revision
             .take_if(|revision| is_async || *revision != shard.revision);
+        if self.proposed.is_none() && self.open_revision.is_none() {
+            self.left_behind.retain(|it| shard.in_sync.contains(it));
+        }
     }
 
     fn awaits_proposal(&self, now: u64) -> bool {
@@ -439,67 +460,6 @@ impl ShardSyncState {
         })
     }
 
-    /// Returns the offset that the primary had `transit_ms` ago. A distant replica cannot have acknowledged more, however
-    /// well it keeps up.
-    fn expected_offset(&mut self, offset: u64, transit_ms: u64, now: u64) -> u64 {
-        self.in_flight.push_back(LagSample { offset, at: now });
-        let is_overdue = |sample: &mut LagSample| sample.at + transit_ms <= now;
-        while self.in_flight.len() > 1 && self.in_flight.pop_front_if(is_overdue).is_some() {}
-        self.in_flight
-            .front()
-            .map_or(offset, |it| it.offset.min(offset))
-    }
-
-    /// Updates the offset that each replica must reach next. Unreachable replicas count as making no progress.
-    fn record_progress(&mut self, progress: &ReplicationProgress, detector: &Detector, now: u64) {
-        let is_reachable = |replica| !detector.suspects_node(replica);
-        let elapsed = now.saturating_sub(self.sampled_at);
-        self.sampled_at = now;
-        let stall_ms = if elapsed > STALL_MS { elapsed } else { 0 };
-        let in_sync = &self.in_sync;
-        self.lag_samples
-            .retain(|replica, _| in_sync.contains(replica));
-        for &replica in in_sync {
-            let acked = progress.replicas.get(&replica).copied();
-            let reached = LagSample {
-                offset: progress.offset,
-                at: now,
-            };
-            // A new primary need not wait for a replica that failed long ago, as in the loss of a region.
-            let first = match detector.verdict(replica) {
-                Verdict::Failed => LagSample {
-                    at: detector.verdict_at(replica),
-                    ..reached
-                },
-                Verdict::Reachable | Verdict::Suspected => reached,
-            };
-            let sample = self.lag_samples.entry(replica).or_insert(first);
-            sample.at = (sample.at + stall_ms).min(now);
-            // The stream of a primary that replicates from elsewhere can become shorter, by a rewind or a full resync.
-            sample.offset = sample.offset.min(progress.offset);
-            let is_excused = match acked {
-                Some(_) => progress.is_isr_timeout_extended,
-                // Otherwise every failover would leave only the new primary's own region in the set for a while.
-                None => now < self.created_at + detector.handshake_allowance_ms(replica),
-            };
-            if is_reachable(replica) && acked.is_some_and(|acked| acked >= sample.offset) {
-                *sample = reached;
-            } else if is_reachable(replica) && is_excused {
-                sample.at = now;
-            }
-        }
-    }
-
-    /// Returns the in-sync set without the replicas that have lagged for longer than `isr-timeout`.
-    fn without_laggards(&self, isr_timeout_ms: u64, now: u64) -> BTreeSet<NodeId> {
-        let lags = |replica: &NodeId| {
-            let sample = self.lag_samples.get(replica);
-            sample.is_some_and(|sample| now > sample.at + isr_timeout_ms)
-        };
-        let in_sync = self.in_sync.iter();
-        in_sync.filter(|replica| !lags(replica)).copied().collect()
-    }
-
     fn record_failure(
         &mut self,
         replica: NodeId,
@@ -522,15 +482,15 @@ impl ShardSyncState {
         &mut self,
         progress: &ReplicationProgress,
         candidates: impl Iterator<Item = NodeId>,
-        standings: &Standings,
-        (now, timeout_ms): (u64, u64),
-        local: &mut LocalView,
+        min_insync: usize,
+        timeout_ms: u64,
+        cx: &mut Context<'_>,
     ) {
+        let (now, standings, local) = (cx.now, cx.standings, &mut *cx.local);
         let is_proposed = self.proposed.is_some();
         // While writes are refused, an attempt stalls no writer. Even an impaired replica may still confirm writes, for
         // example if only its snapshots fail.
-        let is_needed =
-            self.in_sync.difference(&self.lagging).count() + 1 < local.settings().min_insync;
+        let is_needed = self.in_sync.difference(&self.lagging).count() + 1 < min_insync;
         let is_impaired = |replica| standings.peer_status(replica, now).impairment.is_some();
         let has_failed = |joining: &Joining| {
             now > joining.since + timeout_ms || (is_impaired(joining.replica) && !is_needed)
@@ -547,6 +507,7 @@ impl ShardSyncState {
             None if !is_proposed => {
                 let is_due = |replica| self.readmission.is_due(replica, now);
                 let next = candidates
+                    .filter(|it| !self.left_behind.contains(it))
                     .filter(|&it| is_needed || (!is_impaired(it) && is_due(it)))
                     .min_by_key(|&it| (is_impaired(it), Some(it) <= self.failed_last, it));
                 self.joining = next.map(|replica| Joining {
@@ -570,7 +531,7 @@ impl ShardSyncState {
         if mode == AckMode::Async {
             return BTreeSet::new();
         }
-        let mut replicas = self.without_laggards(timeout_ms, now);
+        let mut replicas = self.lags.punctual(timeout_ms, now);
         let has_caught_up = |joining: &Joining| {
             let acked = progress.replicas.get(&joining.replica);
             acked.is_some_and(|&acked| joining.target.is_some_and(|target| acked >= target))

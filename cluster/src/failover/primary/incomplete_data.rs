@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 
 use super::Primary;
 use crate::failover::standing::Gap;
-use crate::failover::waiting::has_given_up_on;
+use crate::failover::waiting::{has_given_up_on, is_awaited};
 use crate::failover::{Context, DataState, Position, Priority};
 use crate::id::{NodeId, ShardId};
 use crate::topology::AckMode;
@@ -19,7 +19,7 @@ enum Choice {
     Wait,
     Serve,
     YieldTo(NodeId, DataState),
-    /// This replica has the newest snapshot, and must join the in-sync set before it can be promoted.
+    /// This replica has the newest data, and must join the in-sync set before it can be promoted.
     Admit(NodeId),
 }
 
@@ -55,7 +55,7 @@ fn choose_copy(id: ShardId, after_cycle: u64, own: Position, cx: &Context<'_>) -
     let mut reports = Vec::new();
     for node in cx.local.replicas(id) {
         let is_absent = cx.fresh_report(node).is_none();
-        if !is_durable && is_absent && has_given_up_on(node, cx) {
+        if is_absent && !is_awaited(node, shard, cx) {
             continue;
         }
         let reported = cx.detector.data_in_pong_after(node, after_cycle);
@@ -85,6 +85,16 @@ fn choose_copy(id: ShardId, after_cycle: u64, own: Position, cx: &Context<'_>) -
     });
     if let Some(&(node, data)) = complete.clone().filter(may_serve).max_by_key(rank) {
         return Choice::YieldTo(node, data);
+    }
+    // The writes that a replica outside the in-sync set lacks were only in memory, so they exist nowhere any more.
+    let survivors = complete
+        .clone()
+        .filter(|(_, data)| data.is_promotable() && data.position >= best);
+    if is_durable
+        && cx.local.health().is_diskless
+        && let Some(&(node, _)) = survivors.max_by_key(rank)
+    {
+        return Choice::Admit(node);
     }
     // The others may not be promoted, and only an operator can decide to do without their data. One that has itself
     // restarted is merely another set of files.

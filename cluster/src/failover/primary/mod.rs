@@ -4,6 +4,9 @@ mod authority;
 mod home;
 mod in_sync;
 mod incomplete_data;
+mod lags;
+mod minimum;
+mod mode;
 mod pause;
 mod predecessor;
 mod readmission;
@@ -83,6 +86,7 @@ impl Primary {
 
     /// Follows the log and the dataset. Returns whether the lease claim has changed.
     pub(super) fn update(&mut self, cx: &mut Context<'_>) -> bool {
+        self.in_sync.minimum.update(cx);
         self.in_sync.update(cx.now, cx.local);
         self.staleness.update_role(cx.local);
         let mut claim_changed = self.update_lease(cx);
@@ -130,6 +134,10 @@ impl Primary {
 impl Primary {
     pub(super) fn can_claim(&self) -> bool {
         self.lease.can_claim()
+    }
+
+    pub(super) fn min_insync(&self, local: &LocalView) -> usize {
+        self.in_sync.minimum.nodes(local)
     }
 
     pub(super) fn is_data_accepted(&self) -> bool {

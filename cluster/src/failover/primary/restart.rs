@@ -1,5 +1,6 @@
 //! A restarted node compares its offset with those of the other members of its shard before its data is trusted: its files can be
 //! shorter than what it acknowledged, for example after a power loss with `appendfsync everysec`.
+//! An AOF that was fsynced before each reply cannot be shorter, so its node does not wait for members that are down.
 //!
 //! A primary requests no lease (permission to serve) until then, and proposes the promotion of a replica that has more.
 //! In durable mode a replica is not eligible for promotion until then, or until it has synced again.
@@ -165,10 +166,12 @@ fn compare(id: ShardId, data: DataState, after_cycle: u64, cx: &Context<'_>) -> 
             _ => return Comparison::Pending,
         }
     }
+    let is_trusted = local.health().has_synced_aof && !Bug::DistrustedAof.is_planted();
+    let is_proven = has_second_copy || is_trusted;
     match best {
         Some((node, theirs)) => Comparison::Behind(node, theirs),
         // Every in-sync member received every acknowledged write, so one other copy is enough.
-        None if is_durable && has_unreachable_member && !has_second_copy => Comparison::Pending,
+        None if is_durable && has_unreachable_member && !is_proven => Comparison::Pending,
         None => Comparison::UpToDate,
     }
 }

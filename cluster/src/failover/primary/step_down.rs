@@ -63,7 +63,7 @@ impl Primary {
         health.record(sample.impairment.or(isolation), now);
 
         health.attempt.take_if(|attempt| now >= attempt.until);
-        if health.attempt.is_none() {
+        if health.attempt.is_none() && !self.in_sync.has_left_replica_behind() {
             health.attempt = health.start_step_down(step_downs, lease, cx);
         }
         if let Some(attempt) = health.attempt.as_mut().filter(|it| now >= it.send_at) {

@@ -315,6 +315,7 @@ impl World {
             Effect::AbandonPendingWrites
             | Effect::AwaitReplicas(_)
             | Effect::Lagging(_)
+            | Effect::MinInSyncWaived(_)
             | Effect::AcceptData
             | Effect::PrimaryDrained(_)
             | Effect::Retained(..)

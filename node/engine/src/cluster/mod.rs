@@ -104,6 +104,8 @@ pub struct ClusterView {
     pub in_sync: BTreeSet<NodeId>,
     /// Number of nodes in this shard that have every acknowledged write, or `None` if writes do not wait for replicas.
     pub in_sync_count: Option<usize>,
+    /// How many such nodes the primary needs to accept writes.
+    pub min_insync: usize,
 }
 
 /// This node's local, unreplicated knowledge of its peers.
@@ -120,6 +122,8 @@ pub struct DetectorStatus {
     pub peers: Arc<BTreeMap<NodeId, Peer>>,
     /// Lagging members of this primary's in-sync set. They are not removed if that would leave fewer than `min-insync`.
     pub lagging: BTreeSet<NodeId>,
+    /// Whether this primary accepts writes alone, although `min-insync auto` would ask for a second copy.
+    pub is_min_insync_waived: bool,
     /// Whether a majority of the voters is reachable.
     pub has_quorum: bool,
     /// The failure detector's status, for health checks and INFO.

@@ -1,5 +1,6 @@
 //! The states of a pair: one primary and one replica that are the only two voters.
 
+use almandine_catalog::params::{AofDurability, Params};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::AckMode;
 use almandine_cluster::view::Verdict;
@@ -10,6 +11,11 @@ impl ClusterView {
     /// Returns the other node, if this one belongs to a pair.
     fn partner(&self) -> Option<NodeId> {
         self.voters.partner(self.myself, &self.topology)
+    }
+
+    /// Whether this node, as the durable primary of a pair, would continue without its replica.
+    pub(crate) fn may_be_only_copy(&self, params: &Params) -> bool {
+        self.min_insync == 1 && params.durability() == AofDurability::Synced
     }
 
     /// Whether this node is the replica of a durable pair, and FORCE cannot promote it.
@@ -24,8 +30,8 @@ impl ClusterView {
 }
 
 impl Cluster {
-    /// Whether this node is the primary of a pair, and acknowledges no write until the other node returns or an operator
-    /// forces it to continue alone.
+    /// Whether this node is the primary of a pair, and cannot serve, or cannot take the other node out of the in-sync
+    /// set, until that returns or an operator forces it to continue alone.
     pub(crate) fn is_stranded(&self, uptime_ms: u64) -> bool {
         let (view, detector) = (self.cluster_view(), self.detector.get());
         let partner = view.partner().and_then(|node| detector.peers.get(&node));

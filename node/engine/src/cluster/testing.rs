@@ -85,6 +85,7 @@ pub fn cluster_view_of(myself: u8, topology: Topology, state: State) -> ClusterV
         incarnation: 1,
         in_sync: BTreeSet::new(),
         in_sync_count: None,
+        min_insync: 1,
         voters: Voters {
             generation: Generation {
                 counter: 1,

@@ -45,6 +45,10 @@ pub(super) fn collect(shared: Shared<'_>, report: &NodeReport) -> NodeHealth {
             is_promotable: announced::is_promotable(params),
             is_durable,
             required_replicas: required_replicas(params, is_durable) as usize,
+            in_sync_replicas: view
+                .filter(|_| is_durable)
+                .map_or(0, |it| it.min_insync - 1),
+            continues_alone: view.is_some_and(|it| it.may_be_only_copy(params)),
         }),
         successor: report.health.successor.clone(),
         standby: report.health.standby.clone(),

@@ -67,6 +67,7 @@ fn awaits_absent_replica(node: &Node, view: &ClusterView) -> bool {
     };
     let detector = cluster.detector.get();
     shard.ack_mode == AckMode::Durable
+        && !view.may_be_only_copy(&node.params())
         && !detector.has_quorum
         && shard.in_sync.iter().any(|&it| detector.is_absent(it, view))
 }

@@ -42,7 +42,10 @@ pub fn configured(params: &Params) -> Capabilities {
 /// Returns how many replicas a primary with these parameters needs to accept writes.
 pub fn required_replicas(params: &Params, is_durable: bool) -> u32 {
     let in_sync = match is_durable {
-        true => params.min_insync.saturating_sub(1),
+        true => params
+            .min_insync
+            .fixed()
+            .map_or(0, |nodes| nodes as u32 - 1),
         false => 0,
     };
     match params.min_replicas_max_lag {

@@ -46,6 +46,8 @@ pub(super) fn build(
     };
     let routing = view.routing(view.state(quorum_side, coverage), when_down);
     let own_shard = topology.member(myself).map(|member| member.shard);
+    let automatic = own_shard.filter(|_| !observations.detector.is_min_insync_waived);
+    let automatic = automatic.map_or(1, |shard| topology.auto_min_insync(shard));
     let own_shard = own_shard.and_then(|shard| topology.shards().get(&shard));
     let is_durable = |shard: &&Shard| shard.ack_mode == AckMode::Durable;
     let in_sync = own_shard
@@ -56,6 +58,7 @@ pub(super) fn build(
     ClusterView {
         in_sync,
         in_sync_count,
+        min_insync: params.min_insync.fixed().unwrap_or(automatic),
         myself,
         topology,
         routing,

@@ -3,7 +3,7 @@
 //! An impairment is the reason that a running node is unable to serve. `isr` stands for in-sync replicas.
 
 use almandine_catalog::params::node_timeout::NodeTimeout;
-use almandine_catalog::params::{self, Params};
+use almandine_catalog::params::{self, AofDurability, Params};
 use almandine_cluster::dataset::{Activity, Observation};
 use almandine_cluster::driver::{DataSource, NodeView};
 use almandine_cluster::failover::{
@@ -49,7 +49,9 @@ pub(crate) fn settings(params: &Params) -> Settings {
             params::AckMode::Durable => AckMode::Durable,
             params::AckMode::Async => AckMode::Async,
         },
-        min_insync: params.min_insync as usize,
+        is_ack_mode_explicit: params.has_explicit_ack_mode(),
+        min_insync: params.min_insync.fixed().unwrap_or(1),
+        has_auto_min_insync: params.min_insync.fixed().is_none(),
         min_replicas: params.min_replicas_to_write as usize,
         isr_timeout_ms: params.isr_timeout,
         migration_barrier: params
@@ -80,6 +82,8 @@ pub(super) fn health_sample(node: &Node) -> HealthSample {
             .is_some_and(|cluster| cluster.holds_keys()),
         lacks_snapshot: files.lacks_required_snapshot(&params),
         has_aof: params.appendonly,
+        syncs_writes: params.durability() == AofDurability::Synced,
+        has_synced_aof: files.has_synced_aof,
         is_diskless: !params.appendonly && !files.relies_on_snapshots(&params),
         follows_clean_stop: files.follows_clean_stop,
         is_harmful: node.is_harmful_successor(),

@@ -115,6 +115,10 @@ impl FailureDetectorActor {
                 self.observe(|status| status.lagging.clone_from(replicas));
                 self.config.do_send(DetectorReport(effect));
             }
+            Effect::MinInSyncWaived(is_waived) => {
+                self.observe(|status| status.is_min_insync_waived = is_waived);
+                self.config.do_send(DetectorReport(effect));
+            }
             Effect::Step(step) => {
                 self.reasons.observe(step, self.node.uptime_ms());
                 log::failover_step(&self.node, step);
@@ -199,6 +203,7 @@ impl FailureDetectorActor {
                 offset,
                 leaving: leaving.collect(),
                 is_isr_timeout_extended: node.replication.grace.is_active(&node.journal),
+                has_unconfirmed_writes: node.journal.has_unconfirmed_writes(),
                 replicas,
             };
             self.handle_event(Event::ReplicationProgress(progress));

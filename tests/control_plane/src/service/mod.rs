@@ -241,6 +241,7 @@ impl World {
                 return self.check_single_primary(host);
             }
             Effect::Lagging(replicas) => runtime.lagging = replicas,
+            Effect::MinInSyncWaived(_) => unreachable!("these nodes have a fixed min-insync"),
             Effect::AbandonPendingWrites => runtime.data.abandon_pending(),
             Effect::AwaitReplicas(replicas) => {
                 runtime.data.wait_for(replicas);

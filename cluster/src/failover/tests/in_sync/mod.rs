@@ -1,5 +1,6 @@
 //! Tests which replicas a primary waits for and which in-sync sets it proposes.
 
+mod defaults;
 mod lost_data;
 mod mode_changes;
 mod predecessor;
@@ -20,6 +21,7 @@ struct Fixture {
     offsets: [u64; 3],
     is_linked: [bool; 3],
     differing: BTreeSet<NodeId>,
+    has_unconfirmed_writes: bool,
     /// What the heartbeats of each node report.
     impairments: [Option<Impairment>; 3],
     /// The effects so far on the reply gate, which holds replies until writes are durable.
@@ -60,9 +62,14 @@ fn pong(ping_seq: SeqNo, report: Report) -> Message {
 
 impl Fixture {
     fn new(settings: Settings) -> Fixture {
+        Fixture::shaped(3, 0, settings)
+    }
+
+    /// Has two or three members, which are all voters.
+    fn shaped(data_nodes: usize, witnesses: usize, settings: Settings) -> Fixture {
         let plan = ClusterShape {
-            shards: vec![3],
-            witnesses: 0,
+            shards: vec![data_nodes],
+            witnesses,
             policy: TwoNodePolicy::PrimarySurvives,
         };
         let (topology, _) = build_topology(&plan);
@@ -78,6 +85,7 @@ impl Fixture {
             offsets: [100; 3],
             is_linked: [true; 3],
             differing: BTreeSet::new(),
+            has_unconfirmed_writes: false,
             impairments: [None; 3],
             gate_effects: Vec::new(),
             proposed: Vec::new(),
@@ -143,7 +151,7 @@ impl Fixture {
     fn publish_as(&mut self, is_current: bool) {
         self.handle(Event::LogChanged(LogView {
             topology: Arc::new(self.topology.clone()),
-            voter_sets: VoterSets::settled((0..3).map(node)),
+            voter_sets: VoterSets::settled(self.topology.members().keys().copied()),
             leader: Some(node(0)),
             is_current,
             pending_lease_limit_ms: None,
@@ -185,6 +193,7 @@ impl Fixture {
             offset: self.offsets[0],
             replicas: replicas.collect(),
             differing: self.differing.clone(),
+            has_unconfirmed_writes: self.has_unconfirmed_writes,
             ..ReplicationProgress::default()
         }));
     }

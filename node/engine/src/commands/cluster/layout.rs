@@ -61,7 +61,10 @@ fn check_writable(call: &NodeCall<'_>, layout: Layout) -> CommandResult {
         (
             "min-insync",
             if is_durable {
-                call.params.min_insync.saturating_sub(1)
+                call.params
+                    .min_insync
+                    .fixed()
+                    .map_or(0, |nodes| nodes as u32 - 1)
             } else {
                 0
             },

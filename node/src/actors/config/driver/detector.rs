@@ -26,7 +26,10 @@ impl ClusterDriver {
             .is_none_or(|it| it.voters.contains(&self.myself));
         let changes_view = matches!(
             effect,
-            Effect::Verdicts(_) | Effect::Authority(_) | Effect::Lagging(_)
+            Effect::Verdicts(_)
+                | Effect::Authority(_)
+                | Effect::Lagging(_)
+                | Effect::MinInSyncWaived(_)
         );
         let is_suspicion = changes_view
             || matches!(

@@ -38,6 +38,15 @@ enum Task {
         #[arg(long)]
         regions: bool,
     },
+    /// Check the promise of the defaults under random faults, one trial for each seed from --seed on
+    Promise {
+        /// Only the seeds whose first fault and layout, such as powercut/pair, start with this
+        #[arg(long, default_value = "")]
+        only: String,
+        /// The number of trials
+        #[arg(long, default_value_t = 1)]
+        count: usize,
+    },
     /// Run random faults and operator actions, one schedule for each seed from --seed on
     Schedules {
         #[arg(long, default_value_t = 1)]
@@ -77,6 +86,7 @@ pub(crate) fn run() -> i32 {
             };
             trials::contract::run(options, &selection, layouts, count);
         }
+        Task::Promise { only, count } => trials::contract::promise::run(options, &only, count),
         Task::Schedules {
             count,
             sites,

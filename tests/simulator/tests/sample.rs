@@ -39,7 +39,7 @@ simulations! {
         pass("schedules --promotions --count 1");
     }
 
-    fn a_group_with_a_witness_keeps_the_promises_of_the_defaults() {
+    fn a_group_with_a_witness_keeps_the_promises_of_async_mode() {
         pass("contract --only planned/witness/snapshots/async,stale/witness/snapshots/async");
     }
 

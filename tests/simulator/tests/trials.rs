@@ -88,6 +88,11 @@ simulations! {
         pass("schedules --count 10 --tier --compress");
     }
 
+    // One seed for each first fault in each layout.
+    fn nodes_without_settings_keep_the_promise_of_the_defaults() {
+        pass("promise --count 47");
+    }
+
     fn each_mode_keeps_its_promises_in_every_layout_and_with_all_files() {
         pass("contract");
     }
@@ -163,6 +168,10 @@ simulations! {
             ("EndlessWait", "contract --only outage/witness/snapshots/async", "does not serve"),
             ("ShortGrant", "contract --regions --only force/group/none/async", "have served at the same time"),
             ("IgnoredRegionDelay", "contract --regions --only loss/group/none/async", "the other region has served after"),
+            ("UnsyncedDefault", "promise --only powercut/standalone --count 3", "not linearizable"),
+            ("DistrustedAof", "promise --only losthost/witness --count 8", "does not serve"),
+            ("FlagChoosesFiles", "promise --only aofoff/standalone --count 3", "not linearizable"),
+            ("IgnoredChecksum", "promise --only damageddisk/standalone --count 8", "keys are not as promised"),
         ] {
             // Under one seed, a timer can fire within the few milliseconds in which a crash exposes this bug.
             let seeds = if bug == "UnrecordedResync" { 5 } else { 1 };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-const PAGE: usize = 4096;
+pub(super) const PAGE: usize = 4096;
 
 #[derive(Clone, Default)]
 pub(super) struct Contents {
@@ -48,6 +48,19 @@ impl Contents {
             bytes = rest;
             self.length = self.length.max(at);
         }
+    }
+
+    /// Returns the numbers of the pages that `other` lacks, or has with other bytes.
+    pub(super) fn pages_unlike(&self, other: &Contents) -> impl Iterator<Item = usize> {
+        (0..self.length.div_ceil(PAGE)).filter(|it| self.pages.get(it) != other.pages.get(it))
+    }
+
+    /// Replaces one page with that of `other`, and keeps the length.
+    pub(super) fn copy_page(&mut self, number: usize, other: &Contents) {
+        match other.pages.get(&number) {
+            Some(page) => self.pages.insert(number, page.clone()),
+            None => self.pages.remove(&number),
+        };
     }
 
     pub(super) fn resize(&mut self, length: usize) {

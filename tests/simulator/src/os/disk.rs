@@ -1,13 +1,13 @@
 //! One host's file system. Contents are durable once their file is fsynced, and names once their directory is.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use almandine_storage::Rng;
 use libc::{EEXIST, EIO, ENOENT, ENOSPC, ENOTDIR, ENOTEMPTY};
 
 use super::Outcome;
-use super::contents::Contents;
+use super::contents::{Contents, PAGE};
 
 pub(super) type InodeId = usize;
 const ROOT: InodeId = 0;
@@ -30,6 +30,9 @@ pub(crate) enum Condition {
     Full(usize),
     /// Every fsync fails.
     Failing,
+    /// Every fsync fails, and marks its pages clean as Linux does. They stay in the cache, but reach the disk only if
+    /// they are written again.
+    DroppingPages,
     /// An fsync takes hundreds of milliseconds.
     Slow,
     /// The next read of a snapshot or an AOF takes this long, as the load of a large file would.
@@ -57,6 +60,19 @@ pub(super) struct Inode {
     durable: Version,
     /// The directory and the name that it last received.
     place: (InodeId, String),
+    /// The pages that a failed fsync has marked clean.
+    dropped: BTreeSet<usize>,
+}
+
+impl Inode {
+    /// Returns what the disk would hold if all dirty pages were written back.
+    fn flushed(&self) -> Version {
+        let mut version = self.live.clone();
+        for &page in &self.dropped {
+            version.contents.copy_page(page, &self.durable.contents);
+        }
+        version
+    }
 }
 
 /// Paths are relative to the root, without `.` or `..`.
@@ -82,6 +98,7 @@ impl Disk {
             live: Version::default(),
             durable: Version::default(),
             place: Default::default(),
+            dropped: BTreeSet::new(),
         });
         self.inodes.len() - 1
     }
@@ -177,7 +194,8 @@ impl Disk {
     }
 
     pub(super) fn write(&mut self, id: InodeId, at: usize, mut bytes: &[u8]) -> Outcome<usize> {
-        let contents = &mut self.inodes[id].live.contents;
+        let Inode { live, dropped, .. } = &mut self.inodes[id];
+        let contents = &mut live.contents;
         if let Condition::Full(free) = &mut self.condition
             && !bytes.is_empty()
         {
@@ -189,25 +207,42 @@ impl Disk {
             *free -= bytes.len().saturating_sub(overwritten);
         }
         contents.write(at, bytes);
+        if !bytes.is_empty() {
+            let dirty = at / PAGE..(at + bytes.len()).div_ceil(PAGE);
+            dropped.retain(|page| !dirty.contains(page));
+        }
         Ok(bytes.len())
     }
 
     pub(super) fn resize(&mut self, id: InodeId, length: usize) {
-        self.inodes[id].live.contents.resize(length);
+        let inode = &mut self.inodes[id];
+        inode.live.contents.resize(length);
+        inode.dropped.retain(|&page| page < length / PAGE);
     }
 
     pub(super) fn start_sync(&mut self, id: InodeId) -> Version {
-        let live = &mut self.inodes[id].live;
-        live.number += 1;
-        live.clone()
+        let inode = &mut self.inodes[id];
+        inode.live.number += 1;
+        inode.flushed()
     }
 
     /// Makes durable what a file held when its fsync started.
     pub(super) fn finish_sync(&mut self, id: InodeId, version: Version) -> Outcome<()> {
-        if self.condition == Condition::Failing {
+        let Inode {
+            live,
+            durable,
+            dropped,
+            ..
+        } = &mut self.inodes[id];
+        if self.condition == Condition::DroppingPages {
+            dropped.extend(live.contents.pages_unlike(&durable.contents));
+        }
+        if matches!(
+            self.condition,
+            Condition::Failing | Condition::DroppingPages
+        ) {
             return Err(EIO);
         }
-        let durable = &mut self.inodes[id].durable;
         if version.number > durable.number {
             *durable = version;
         }
@@ -221,12 +256,15 @@ impl Disk {
             .iter_mut()
             .filter(|inode| inode.place.1.ends_with(suffix))
         {
-            inode.durable = inode.live.clone();
+            inode.durable = inode.flushed();
         }
     }
 
     pub(super) fn lose_power(&mut self, survivors: Survivors, rng: &mut Rng) {
-        for Inode { live, durable, .. } in &mut self.inodes {
+        for inode in &mut self.inodes {
+            inode.live = inode.flushed();
+            inode.dropped.clear();
+            let Inode { live, durable, .. } = inode;
             if survivors != Survivors::Nothing {
                 durable.entries = live.entries.clone();
             }

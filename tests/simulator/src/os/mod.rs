@@ -235,6 +235,12 @@ pub(crate) fn set_disk(host: HostId, condition: Condition) {
     with(|kernel| kernel.hosts[host].disk.condition = condition);
 }
 
+/// Gives a host that runs no process an empty disk.
+pub(crate) fn replace_disk(host: HostId) {
+    assert!(!matches!(process(host), Process::Running { .. }));
+    with(|kernel| kernel.hosts[host].disk = Disk::new());
+}
+
 /// Makes the files and directories durable whose names end with `suffix`.
 pub(crate) fn write_back(host: HostId, suffix: &str) {
     with(|kernel| kernel.hosts[host].disk.write_back(suffix));

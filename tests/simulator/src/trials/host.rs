@@ -17,6 +17,15 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 const ENDPOINT_OFFSET: u16 = 1000;
 /// A host that moves gets a port this much higher, which no other host has.
 const MOVE_OFFSET: u16 = 200;
+/// The settings from which most trials start, so that each names the protection that it tests. A later flag wins.
+const BASELINE: [[&str; 2]; 6] = [
+    ["--ack-mode", "async"],
+    ["--min-insync", "1"],
+    ["--appendonly", "no"],
+    ["--appendfsync", "everysec"],
+    ["--cluster-return-timeout", "60000"],
+    ["--two-node-policy", "primary-survives"],
+];
 
 pub(super) struct Host {
     pub(super) id: HostId,
@@ -38,8 +47,15 @@ impl Host {
         }
     }
 
-    /// Returns a host with the arguments of a standalone node.
+    /// Returns a host with the arguments of a standalone node, and the settings of [`BASELINE`].
     pub(super) fn for_node(role: &'static str) -> Host {
+        let mut host = Host::with_own_defaults(role);
+        host.add_args(BASELINE.as_flattened());
+        host
+    }
+
+    /// Returns a host with the arguments of a standalone node that has the product's defaults.
+    pub(super) fn with_own_defaults(role: &'static str) -> Host {
         let mut host = Host::new(role);
         host.add_args(&[
             "--port",
@@ -51,12 +67,18 @@ impl Host {
         ]);
         // Neither of these is simulated.
         host.add_args(&["--io-uring", "no", "--busy-poll-us", "0"]);
+        host.insert_empty_disk();
+        host
+    }
+
+    /// Gives a stopped host a disk without any data.
+    pub(super) fn insert_empty_disk(&self) {
+        os::replace_disk(self.id);
         // A sparse file saves each member from filling its reserve. One that starts with zeros would be replaced.
-        File::create(host.path("nodes.db.ballast"))
+        File::create(self.path("nodes.db.ballast"))
             .and_then(|mut file| file.write_all(&[1]).and_then(|()| file.set_len(64 << 20)))
             .expect("a new disk");
-        os::write_back(host.id, "");
-        host
+        os::write_back(self.id, "");
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {

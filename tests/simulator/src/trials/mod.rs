@@ -19,6 +19,7 @@
 //!   verdict.rs                   checks the verdict of `almandine status`
 //!   report.rs                    reports the result of a trial
 //!   contract/                    stories that check the promises of each mode, with their bounds
+//!   contract/promise/            random faults on nodes without any setting
 //!   one_server/                  schedules that compare the endpoint with one server
 //!   sites/                       operations and schedules for an active site and its standby
 //! ```

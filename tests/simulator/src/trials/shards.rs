@@ -51,10 +51,15 @@ impl Trial {
                     && number(it, "master_repl_offset") >= offset
             };
             let slots = self.slots(host)?;
+            let in_sync = number(info, "insync_replicas");
+            let is_protected = match self.has_own_defaults {
+                // A primary may be alone, and an idle one keeps its last replica in the set even if that is down.
+                true => in_sync >= Some(replicas.len() as u64),
+                false => in_sync == Some(replicas.len().max(1) as u64),
+            };
             let is_confirmed = self.setting.mode != Mode::Durable
                 || slots.is_empty()
-                || (field(info, "ack_mode") == "durable"
-                    && number(info, "insync_replicas") == Some(replicas.len().max(1) as u64));
+                || (field(info, "ack_mode") == "durable" && is_protected);
             let is_serving = field(info, "loading") == "0"
                 && ["", "ok", "following"].contains(&&*field(info, "group_state"))
                 && number(info, "connected_slaves") == Some(replicas.len() as u64);

@@ -96,6 +96,8 @@ pub(super) struct Trial {
     pub(super) writer: Option<Writer>,
     pub(super) entry: Option<Entry>,
     pub(super) setting: Setting,
+    /// Whether the nodes get no settings. `setting` then only describes their defaults.
+    pub(super) has_own_defaults: bool,
     pub(super) fault: Fault,
     pub(super) nodes: Vec<Host>,
     /// The host of `almandine backup` and `restore`.
@@ -122,6 +124,7 @@ impl Trial {
             writer: None,
             entry: None,
             setting,
+            has_own_defaults: false,
             fault,
             nodes: Vec::new(),
             tool: Host::new("tool"),
@@ -226,8 +229,13 @@ impl Trial {
 
     /// Adds a node with the setting's arguments, without starting it.
     pub(super) fn add(&mut self, role: &'static str, args: &[&str]) -> usize {
-        let mut host = Host::for_node(role);
-        host.add_args(&self.setting.args());
+        let mut host = if self.has_own_defaults {
+            Host::with_own_defaults(role)
+        } else {
+            let mut host = Host::for_node(role);
+            host.add_args(&self.setting.args());
+            host
+        };
         if self.options.compress {
             host.add_args(&["--value-compression", "always"]);
         }

@@ -3,11 +3,12 @@
 //! Unlike the ledger's client, they stay with a node that has been replaced, so they see any reply that it should not give.
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use almandine_tests::resp::Client;
+use almandine_tests::resp::{Client, Value};
 
 use super::super::keys::TAGS;
 use super::super::trial::Done;
@@ -27,19 +28,31 @@ struct Operation {
     value: i64,
 }
 
-/// The operations, in the order of their replies.
+/// How the clients keep replicas from replying to their reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reads {
+    /// They send GETEX, which only a primary runs, although it changes nothing without options.
+    AsWrites,
+    /// They send GET, after `CLIENT CAPA redirect`. Only durable mode makes that linearizable.
+    Redirected,
+}
+
 #[derive(Clone, Default)]
-pub(super) struct Counter(Arc<Mutex<Vec<Operation>>>);
+pub(super) struct Counter {
+    /// In the order of their replies.
+    operations: Arc<Mutex<Vec<Operation>>>,
+    is_stopped: Arc<AtomicBool>,
+}
 
 impl Counter {
-    /// Starts a client for each node, for as long as the trial runs.
-    pub(super) fn start(nodes: impl Iterator<Item = SocketAddr>) -> Counter {
+    /// Starts a client for each node.
+    pub(super) fn start(nodes: impl Iterator<Item = SocketAddr>, reads: Reads) -> Counter {
         let counter = Counter::default();
         for node in nodes {
             let shared = counter.clone();
             thread::spawn(move || {
-                loop {
-                    shared.use_connection(node);
+                while shared.is_running() {
+                    shared.use_connection(node, reads);
                     thread::sleep(PACE);
                 }
             });
@@ -47,20 +60,41 @@ impl Counter {
         counter
     }
 
-    fn use_connection(&self, node: SocketAddr) {
+    pub(super) fn stop(&self) {
+        self.is_stopped.store(true, Ordering::Relaxed);
+    }
+
+    fn is_running(&self) -> bool {
+        !self.is_stopped.load(Ordering::Relaxed)
+    }
+
+    fn use_connection(&self, node: SocketAddr, reads: Reads) {
         let Ok(mut client) = Client::connect(node) else {
             return;
         };
         client.timeout(REPLY_TIMEOUT);
+        let read = match reads {
+            Reads::AsWrites => "GETEX",
+            Reads::Redirected => match client.line("CLIENT CAPA redirect") {
+                Ok(reply) if !reply.is_error() => "GET",
+                _ => return,
+            },
+        };
         let key = format!("{}counter", TAGS[1]);
-        for is_increment in [true, false].into_iter().cycle() {
-            // Only a primary runs GETEX, although it changes nothing without options.
-            let command = if is_increment { "INCR" } else { "GETEX" };
+        for is_increment in [true, false]
+            .into_iter()
+            .cycle()
+            .take_while(|_| self.is_running())
+        {
+            let command = if is_increment { "INCR" } else { read };
             let sent_at = Instant::now();
             let Ok(reply) = client.call(&[command, &key]) else {
                 return;
             };
-            let number = || reply.integer().or_else(|| reply.text()?.parse().ok());
+            let number = || match reply {
+                Value::NilBulk => Some(0),
+                _ => reply.integer().or_else(|| reply.text()?.parse().ok()),
+            };
             if let Some(value) = number().filter(|_| !reply.is_error()) {
                 self.operations().push(Operation {
                     node,
@@ -75,7 +109,7 @@ impl Counter {
     }
 
     fn operations(&self) -> MutexGuard<'_, Vec<Operation>> {
-        self.0.lock().expect("a panic ends the process")
+        self.operations.lock().expect("a panic ends the process")
     }
 
     /// Starts a new history, after a loss of data that the contract permits.

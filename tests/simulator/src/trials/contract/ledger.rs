@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -19,21 +20,24 @@ pub(super) struct Write {
     pub(super) acknowledged_at: Instant,
 }
 
-#[derive(Clone)]
-pub(super) struct Ledger(Arc<Mutex<Vec<Write>>>);
+#[derive(Clone, Default)]
+pub(super) struct Ledger {
+    writes: Arc<Mutex<Vec<Write>>>,
+    is_stopped: Arc<AtomicBool>,
+}
 
 fn key() -> String {
     format!("{}ledger", TAGS[1])
 }
 
 impl Ledger {
-    /// Starts writing to whichever node accepts it, for as long as the trial runs.
+    /// Starts writing to whichever node accepts it.
     pub(super) fn start(nodes: Vec<SocketAddr>) -> Ledger {
-        let ledger = Ledger(Arc::default());
+        let ledger = Ledger::default();
         let shared = ledger.clone();
         thread::spawn(move || {
             let mut node = 0;
-            for number in 0..u64::MAX {
+            for number in (0..u64::MAX).take_while(|_| !shared.is_stopped.load(Ordering::Relaxed)) {
                 let sent_at = Instant::now();
                 match request(nodes[node], 0, &["RPUSH", &key(), &number.to_string()]) {
                     Some(_) => shared.writes().push(Write {
@@ -49,8 +53,12 @@ impl Ledger {
         ledger
     }
 
+    pub(super) fn stop(&self) {
+        self.is_stopped.store(true, Ordering::Relaxed);
+    }
+
     fn writes(&self) -> MutexGuard<'_, Vec<Write>> {
-        self.0.lock().expect("a panic ends the process")
+        self.writes.lock().expect("a panic ends the process")
     }
 
     /// Whether a write that was sent after `time` has been acknowledged.

@@ -17,6 +17,7 @@
 
 mod counter;
 mod ledger;
+pub(crate) mod promise;
 mod region_stories;
 mod stage;
 mod stories;

@@ -14,7 +14,7 @@ use super::super::schedule::{choose, shut_down};
 use super::super::trial::{Done, Mode, Persistence, Setting, Trial};
 use super::super::tripwire::Fault;
 use super::super::verdict::Verdict;
-use super::counter::Counter;
+use super::counter::{Counter, Reads};
 use super::ledger::{Ledger, WRITE_PREFIX, Write};
 use super::stories::shuffled;
 use super::wan::{Region, Wan};
@@ -28,6 +28,7 @@ const POLL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Layout {
+    Standalone,
     Pair,
     /// Two data nodes and a witness.
     Witness,
@@ -60,8 +61,26 @@ impl fmt::Display for Layout {
     }
 }
 
+/// The fields of [`Stage`] with these names, in seconds.
+struct Timers {
+    validity: u64,
+    wait: u64,
+    region_delay: u64,
+    return_delay: u64,
+}
+
+impl Timers {
+    /// `wait` is that of a cache. Other nodes have no limit unless they are given one.
+    const DEFAULT: Timers = Timers {
+        validity: 20,
+        wait: 60,
+        region_delay: 10,
+        return_delay: 60,
+    };
+}
+
 pub(super) struct Stage {
-    trial: Trial,
+    pub(super) trial: Trial,
     witness: Option<Host>,
     pub(super) layout: Layout,
     pub(super) setting: Setting,
@@ -75,8 +94,8 @@ pub(super) struct Stage {
     /// The data nodes of the shard.
     members: Vec<usize>,
     wan: Option<Wan>,
-    ledger: Ledger,
-    /// Has clients only with regions.
+    pub(super) ledger: Ledger,
+    /// Has clients only with regions, or with the product's defaults.
     pub(super) counter: Counter,
 }
 
@@ -84,49 +103,74 @@ impl Stage {
     /// A quarter of the seeds run with the default timers. The others shorten them, which makes a run cheaper.
     pub(super) fn new(layout: Layout, setting: Setting, options: Options) -> Result<Stage, String> {
         let mut args = vec!["--min-insync", "1", "--shutdown-timeout", "2"];
-        let (validity, wait) = match options.seed % 4 {
-            0 => (20, 60),
-            _ => {
-                args.extend(["--cluster-replica-validity-factor", "3"]);
-                args.extend(["--cluster-return-timeout", "25000"]);
-                (6, 25)
-            }
-        };
-        let (region_delay, return_delay) =
-            if layout.has_regions() && !options.seed.is_multiple_of(4) {
+        let mut timers = Timers::DEFAULT;
+        if !options.seed.is_multiple_of(4) {
+            args.extend(["--cluster-replica-validity-factor", "3"]);
+            args.extend(["--cluster-return-timeout", "25000"]);
+            (timers.validity, timers.wait) = (6, 25);
+            if layout.has_regions() {
                 args.extend(["--cluster-region-failover-delay", "7000"]);
                 args.extend(["--cluster-region-return-delay", "15000"]);
-                (7, 15)
-            } else {
-                (10, 60)
-            };
-        let mut trial = Trial::new(setting, Fault::Kill, options);
+                (timers.region_delay, timers.return_delay) = (7, 15);
+            }
+        }
+        let trial = Trial::new(setting, Fault::Kill, options);
+        Stage::form(trial, layout, &args, timers, options.seed)
+    }
+
+    /// Starts nodes without any setting. Each gets a client of the counter, even a witness.
+    pub(super) fn with_own_defaults(layout: Layout, options: Options) -> Result<Stage, String> {
+        let mode = match layout {
+            Layout::Standalone => Mode::Standalone,
+            _ => Mode::Durable,
+        };
+        let persistence = Persistence::Aof;
+        let mut trial = Trial::new(Setting { persistence, mode }, Fault::Kill, options);
+        trial.has_own_defaults = true;
+        Stage::form(trial, layout, &[], Timers::DEFAULT, options.seed)
+    }
+
+    fn form(
+        mut trial: Trial,
+        layout: Layout,
+        args: &[&str],
+        timers: Timers,
+        seed: u64,
+    ) -> Result<Stage, String> {
         let (mut witness, mut wan) = (None, None);
         match layout {
-            Layout::Cluster => reshapes::form(&mut trial, &TWO_SHARDS, 2, &args)?,
+            Layout::Standalone => trial.form_shard()?,
+            Layout::Cluster => reshapes::form(&mut trial, &TWO_SHARDS, 2, args)?,
             Layout::RegionGroup | Layout::RegionCluster => {
-                wan = Some(start_regions(&mut trial, layout, &args, options.seed));
+                wan = Some(start_regions(&mut trial, layout, args, seed));
                 witness = trial.nodes.pop();
                 await_health(&mut trial)?;
             }
-            _ => witness = start_group(&mut trial, layout, &args),
+            _ => witness = start_group(&mut trial, layout, args),
         }
         let shards = trial.settled_shards()?;
         let shard = shards.into_iter().find(|it| it.has_slot(0));
         let mut members = shard.map_or_else(Vec::new, |it| it.nodes);
         let addresses = Vec::from_iter(members.iter().map(|&it| trial.nodes[it].address()));
         members.sort_unstable();
+        let counter = if trial.has_own_defaults {
+            let hosts = trial.nodes.iter().chain(&witness);
+            Counter::start(hosts.map(Host::address), Reads::Redirected)
+        } else {
+            let nodes = addresses.iter().copied().filter(|_| wan.is_some());
+            Counter::start(nodes, Reads::AsWrites)
+        };
         let mut stage = Stage {
-            counter: Counter::start(addresses.iter().copied().filter(|_| wan.is_some())),
+            counter,
             ledger: Ledger::start(addresses),
+            setting: trial.setting,
             trial,
             witness,
             layout,
-            setting,
-            validity: Duration::from_secs(validity),
-            wait: Duration::from_secs(wait),
-            region_delay: Duration::from_secs(region_delay),
-            return_delay: Duration::from_secs(return_delay),
+            validity: Duration::from_secs(timers.validity),
+            wait: Duration::from_secs(timers.wait),
+            region_delay: Duration::from_secs(timers.region_delay),
+            return_delay: Duration::from_secs(timers.return_delay),
             members,
             wan,
         };
@@ -139,6 +183,11 @@ impl Stage {
             stage.await_protection()?;
         }
         stage.expect_service(RECOVERY).map(|()| stage)
+    }
+
+    pub(super) fn host_mut(&mut self, node: usize) -> &mut Host {
+        let host = self.trial.nodes.get_mut(node).or(self.witness.as_mut());
+        host.expect("the deployment has this node")
     }
 
     pub(super) fn host(&self, node: usize) -> &Host {
@@ -205,7 +254,7 @@ impl Stage {
     /// Checks what the counter's clients have seen.
     pub(super) fn check_history(&self) -> Done {
         self.counter.check_leases()?;
-        if self.setting.mode == Mode::Durable {
+        if self.setting.mode != Mode::Async {
             self.counter.check_linearizable()?;
         }
         Ok(())

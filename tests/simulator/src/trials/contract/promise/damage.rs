@@ -1,0 +1,107 @@
+//! Damages bytes of an AOF that were fsynced.
+
+use std::fmt;
+use std::fs::{self, File};
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+
+use almandine_storage::Rng;
+use memchr::memmem;
+
+use super::super::super::host::Host;
+use super::super::super::schedule::choose;
+
+const BLOCK: usize = 512;
+/// A part of the names and values of the writer's keys.
+const PAYLOAD: &[u8] = b"live:";
+
+#[derive(Debug, Clone, Copy)]
+enum Kind {
+    /// The commands stay valid, so only a checksum can reveal it.
+    FlippedPayload,
+    FlippedBit,
+    ZeroedBlock,
+}
+
+pub(super) struct Damage {
+    kind: Kind,
+    path: PathBuf,
+    range: Range<usize>,
+    /// The file as it was before.
+    original: Vec<u8>,
+}
+
+impl Damage {
+    /// Damages one of the files in the manifest of a stopped node.
+    pub(super) fn inflict(host: &Host, rng: &mut Rng) -> io::Result<Damage> {
+        let (path, original) = choose_file(host, rng)?;
+        let payloads = Vec::from_iter(memmem::find_iter(&original, PAYLOAD));
+        let kinds = [Kind::FlippedBit, Kind::ZeroedBlock, Kind::FlippedPayload];
+        let kind = choose(rng, &kinds[..if payloads.is_empty() { 2 } else { 3 }]);
+        let at = rng.below(original.len());
+        let (start, bytes) = match kind {
+            Kind::FlippedPayload => {
+                let at = choose(rng, &payloads);
+                (at, vec![original[at] ^ 1])
+            }
+            Kind::FlippedBit => (at, vec![original[at] ^ (1 << rng.below(8))]),
+            Kind::ZeroedBlock => {
+                let start = at - at % BLOCK;
+                (start, vec![0; BLOCK.min(original.len() - start)])
+            }
+        };
+        let damage = Damage {
+            kind,
+            path,
+            range: start..start + bytes.len(),
+            original,
+        };
+        damage.overwrite(&bytes)?;
+        Ok(damage)
+    }
+
+    /// Restores the damaged bytes, and no others.
+    pub(super) fn repair(&self) -> io::Result<()> {
+        self.overwrite(&self.original[self.range.clone()])
+    }
+
+    fn overwrite(&self, bytes: &[u8]) -> io::Result<()> {
+        let file = File::options().write(true).open(&self.path)?;
+        file.write_all_at(bytes, self.range.start as u64)?;
+        file.sync_all()
+    }
+}
+
+impl fmt::Display for Damage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (kind, range, length) = (self.kind, &self.range, self.original.len());
+        let name = self.path.file_name().unwrap_or_default().display();
+        write!(f, "{kind:?} at {range:?} of {length} in {name}")
+    }
+}
+
+/// Returns the path and the contents of a file. Each byte of the AOF is equally likely to be in it.
+fn choose_file(host: &Host, rng: &mut Rng) -> io::Result<(PathBuf, Vec<u8>)> {
+    let directory = host.path("appendonlydir");
+    let manifest = fs::read_to_string(directory.join("appendonly.aof.manifest"))?;
+    let mut files = Vec::new();
+    for line in manifest.lines().filter(|it| !it.contains(" type h")) {
+        if let Some(name) = line
+            .strip_prefix("file ")
+            .and_then(|it| it.split(' ').next())
+        {
+            let path = directory.join(name);
+            files.push((path.clone(), fs::read(path)?));
+        }
+    }
+    let mut at = rng.below(files.iter().map(|it| it.1.len()).sum());
+    for (path, bytes) in files {
+        match at.checked_sub(bytes.len()) {
+            Some(rest) => at = rest,
+            None => return Ok((path, bytes)),
+        }
+    }
+    unreachable!("the position is below the sum of the lengths")
+}

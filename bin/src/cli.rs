@@ -15,6 +15,7 @@ use clap::builder::OsStringValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Command, Subcommand as _};
 
+use crate::aliases::Alias;
 use crate::garnet::{MissingDir, Origin, Replacement, SettingError, Settings, Translation};
 use crate::subcommands::Subcommand;
 use crate::{aliases, drop_in, examples, garnet, mistakes};
@@ -86,6 +87,9 @@ pub(crate) fn parse(args: impl Iterator<Item = OsString>) -> Result<StartupConfi
     let mut settings = Settings::from_args(&args);
     let config_file = config_file(&matches, &mut settings)?;
     let mut layers = Layers::new(table::named);
+    if Alias::of_process() == Some(Alias::Server) {
+        layers.use_redis_defaults();
+    }
     drop_in::set_defaults(&mut layers).map_err(EarlyExit::Configuration)?;
     translation(&settings, &mut layers, &matches, Origin::File).apply()?;
     let config_error = |error: &dyn std::fmt::Display| EarlyExit::Configuration(error.to_string());
@@ -282,7 +286,8 @@ Sizes accept k, kb, m, mb, g, gb. `almandine COMMAND --help` describes a command
 
 Examples:
   almandine dev                                       Try a local group
-  almandine --dir /var/lib/almandine --appendonly     Run a single node
+  almandine --dir /var/lib/almandine                  Run a single node
+  almandine --save \"\"                                 Run a cache, which stores nothing
   almandine almandine.conf --replication-group --cluster-seeds db1:6379 db2:6379 db3:6379
                                                       Run one node of a group with automatic failover";
 

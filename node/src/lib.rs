@@ -22,7 +22,8 @@ use std::sync::atomic::Ordering;
 use actix::{Actor, System};
 use almandine_acl::AclSnapshot;
 use almandine_catalog::VERSION;
-use almandine_catalog::params::Params;
+use almandine_catalog::params::{Fsync, Params};
+use almandine_cluster::planted::Bug;
 use almandine_engine::commands::{settings, table};
 use almandine_engine::node::Node;
 use almandine_tls::Credentials;
@@ -42,6 +43,9 @@ pub fn build_node(
     seed: u64,
     membership: Option<&Membership>,
 ) -> Node {
+    if Bug::UnsyncedDefault.is_planted() && !params.explicit.contains("appendfsync") {
+        params.appendfsync = Fsync::EverySecond;
+    }
     let configured_users = Arc::new(users.definitions());
     if let Some(membership) = membership {
         settings::apply_at_startup(membership.settings(), &mut params, &mut users);

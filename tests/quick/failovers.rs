@@ -5,13 +5,14 @@ use almandine_tests::failovers::ClusterMode::{Cluster, Group};
 use almandine_tests::failovers::{Scenario, assert_passes};
 
 /// The reverse failover: a node dies, the other is forced to take over, and the first returns and is forced in turn.
+/// The nodes have no settings.
 #[test]
 fn reverse_failover_of_a_cluster() {
-    assert_passes(Cluster, Async, Scenario::ReverseFailover, 1, 4);
+    assert_passes(Cluster, Durable, Scenario::ReverseFailover, 1, 4);
 }
 
 #[test]
-fn reverse_failover_of_a_durable_group() {
+fn reverse_failover_of_a_group() {
     assert_passes(Group, Durable, Scenario::ReverseFailover, 1, 3);
 }
 

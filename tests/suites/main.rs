@@ -13,6 +13,7 @@ mod cluster;
 mod command_line;
 mod commands;
 mod databases;
+mod defaults;
 mod docs;
 mod drop_in;
 mod endpoint;

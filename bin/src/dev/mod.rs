@@ -153,7 +153,6 @@ fn spawn(options: &Options, port: u16, dir: &Path, processes: &Processes) -> io:
         true => command.args(["--witness", "yes"]),
         false => command.args(["--http-port", &ports.http(port).to_string()]),
     };
-    command.args(["--ack-mode", "durable"]);
     Ok(DevNode::new(
         port,
         processes.start(&mut command)?,

@@ -104,7 +104,7 @@ impl DrillCluster {
             let replicas = self.members(shard).count() - 1;
             self.members(shard)
                 .all(|node| node == primary || self.is_replicating(node))
-                && (has("ack_mode:async") || has(&format!("insync_replicas:{replicas}")))
+                && has(&format!("insync_replicas:{replicas}"))
         })
     }
 

@@ -21,7 +21,7 @@ const SHAPE: Shape = Shape {
     shards: 2,
     // The long timeout keeps a busy host from failing the drill, which prints how long the clients waited.
     regions: &[],
-    args: &["--ack-mode", "durable", "--endpoint-timeout", "15000"],
+    args: &["--endpoint-timeout", "15000"],
 };
 const ENTRY_NODE: usize = 4;
 /// Their slots are 3300, 7365, 11298 and 15495, so each shard has two.

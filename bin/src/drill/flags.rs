@@ -10,12 +10,12 @@ const AFTER_HELP: &str = "\
 reverse: kills the primary of two nodes, promotes the replica with CLUSTER FAILOVER FORCE and restarts the old \
 primary, which rejoins as a replica. Then repeats with the roles reversed.
 automatic: kills the primary of three nodes and waits for automatic failover.
-region: kills both nodes of the home region of a durable cluster, waits until the other region serves after the \
+region: kills both nodes of the home region of a cluster, waits until the other region serves after the \
 default delay, restarts them and waits for the return. It runs only if it is selected.
---endpoint: each round has a switchover, a kill, a freeze and a reshard in a durable cluster. Its clients never retry \
+--endpoint: each round has a switchover, a kill, a freeze and a reshard in a cluster. Its clients never retry \
 or reconnect, and any error fails the drill.
-Exits with 0 if no confirmed write was lost or duplicated and no step timed out. Otherwise exits with 1 and keeps the \
-logs.";
+Exits with 0 if no acknowledged write was lost or duplicated and no step timed out. Otherwise exits with 1 and keeps \
+the logs.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]

@@ -85,7 +85,7 @@ pub(crate) fn node_command(
         .args(["--cluster-port", &bus_port.to_string()])
         .args(["--endpoint-port", &endpoint_port.to_string()])
         .args(["--bind", "127.0.0.1"])
-        .args(["--logfile", "log", "--save", "", "--appendonly", "yes"])
+        .args(["--logfile", "log"])
         .args(["--enable-debug-command", "local"])
         .stdin(Stdio::piped());
     start_in_new_group(&mut command);

@@ -36,38 +36,35 @@ impl Failover {
     /// Formats the write counts.
     pub(super) fn counts(&self) -> String {
         format!(
-            "{} confirmed writes, {} lost, {} duplicated; {} unconfirmed writes lost with the killed node",
-            self.sum(|verification| verification.replicated),
+            "{} acknowledged writes, {} lost, {} duplicated",
+            self.sum(|verification| verification.acknowledged),
             self.sum(|verification| verification.lost),
             self.sum(|verification| verification.duplicates),
-            self.sum(|verification| verification.unreplicated_lost),
         )
     }
 
-    fn cells(&self) -> [String; 8] {
+    fn cells(&self) -> [String; 7] {
         let number = |field: fn(&Verification) -> u64| self.sum(field).to_string();
         [
             self.scenario.to_owned(),
             self.change.clone(),
             format!("{:.3} s", self.gap.as_secs_f64()),
             format!("{:.3} s", self.rejoin_time.as_secs_f64()),
-            number(|verification| verification.replicated),
+            number(|verification| verification.acknowledged),
             number(|verification| verification.lost),
             number(|verification| verification.duplicates),
-            number(|verification| verification.unreplicated_lost),
         ]
     }
 }
 
-const HEADER: [&str; 8] = [
+const HEADER: [&str; 7] = [
     "scenario",
     "primary",
     "write gap",
     "in sync after",
-    "confirmed",
+    "acknowledged",
     "lost",
     "duplicates",
-    "unconfirmed lost",
 ];
 
 impl Report {
@@ -98,11 +95,6 @@ impl Report {
             return;
         }
         self.print_table(HEADER, 2, self.rows.iter().map(Failover::cells));
-        print_line(
-            "\nA write is confirmed once the primary has acknowledged it and WAIT reports that a replica has it. The \
-             last column counts writes that the killed primary acknowledged but had not replicated; asynchronous \
-             replication can lose these.",
-        );
     }
 
     /// Prints a table whose first `labels` columns are aligned to the left.
@@ -126,7 +118,7 @@ impl Report {
         }
     }
 
-    /// Prints PASSED if no confirmed write was lost or duplicated.
+    /// Prints PASSED if no acknowledged write was lost or duplicated.
     ///
     /// # Errors
     /// Returns the first violation found.
@@ -137,13 +129,13 @@ impl Report {
             .next()
         {
             None => {
-                let confirmed: u64 = self
+                let acknowledged: u64 = self
                     .rows
                     .iter()
-                    .map(|row| row.sum(|results| results.replicated))
+                    .map(|row| row.sum(|results| results.acknowledged))
                     .sum();
                 print_line(format_args!(
-                    "\nPASSED: {} failovers, {confirmed} confirmed writes, none lost, none duplicated",
+                    "\nPASSED: {} failovers, {acknowledged} acknowledged writes, none lost, none duplicated",
                     self.rows.len()
                 ));
                 Ok(())

@@ -40,9 +40,6 @@ const REGION_ARGS: &[&str] = &[
     HOME_REGION,
     "--cluster-region-return-delay",
     "1000",
-    // In async mode, a neighbour that is lost with the primary could confirm a write.
-    "--ack-mode",
-    "durable",
 ];
 
 /// A failover scenario, selected with `--scenario`.
@@ -171,9 +168,9 @@ impl DrillRun<'_> {
             .data_nodes()
             .map(|index| nodes.address(index))
             .collect();
-        // Both flags are set: each write is followed by WAIT, and writes that it did not confirm may be lost.
+        // Neither flag is set: the writers use no WAIT, and may lose no acknowledged write.
         let writer =
-            |index: usize| Writer::new(0, &index.to_string(), addresses.clone(), true, true);
+            |index: usize| Writer::new(0, &index.to_string(), addresses.clone(), false, false);
         (0..count).map(writer).collect()
     }
 

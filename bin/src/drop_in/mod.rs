@@ -39,7 +39,7 @@ const ARGUMENT_VARIABLES: [(&str, &[&str]); 5] = [
     ),
 ];
 
-/// A link named `redis-server` on an ordinary host changes no setting.
+/// A link named `redis-server` on an ordinary host has none of the image's conventions.
 fn is_drop_in_server() -> bool {
     Alias::of_process() == Some(Alias::Server)
         && env::var_os(IMAGE_VARIABLE).is_some_and(|it| it == "drop-in")

@@ -384,14 +384,16 @@ pub(crate) fn reconcile(settings: &Settings, params: &mut Params, accounts: &[Ac
     if settings.null_device().is_some() {
         store_nothing(settings, params);
     }
+    // The policy and the save points decide whether the node is a cache.
+    params.derive_defaults();
     Ok(())
 }
 
 /// Turns off the files that Garnet would send to its null device. Files that exist may hold the only copy of their keys,
 /// so they stay in use.
 fn store_nothing(settings: &Settings, params: &mut Params) {
-    if !settings.overrides("appendonly") && !has_aof_files(params) {
-        params.appendonly = false;
+    if !settings.overrides("appendonly") {
+        params.choose_aof(params.appendonly && has_aof_files(params));
     }
     let wants_snapshots = settings.is_on("recover")
         || settings.get("checkpoint-freq").is_some_and(|it| it != "0")

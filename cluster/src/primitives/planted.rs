@@ -128,6 +128,10 @@ bugs! {
         EndlessWait,
         ShortGrant,
         IgnoredRegionDelay,
+        UnsyncedDefault,
+        DistrustedAof,
+        FlagChoosesFiles,
+        IgnoredChecksum,
     }
 }
 

@@ -90,7 +90,7 @@ impl Topology {
 
     /// Whether nodes without an `ack-mode` leave their shards async. One durable shard voids that, so that a node which
     /// is a cache by mistake cannot weaken a whole cluster.
-    pub(crate) fn has_chosen_async(&self) -> bool {
+    pub fn has_chosen_async(&self) -> bool {
         let key = SettingKind::Option.key(CHOSEN_MODE);
         self.settings().get(&key).is_some() && self.is_async()
     }

@@ -17,6 +17,7 @@ mod facts;
 pub mod incident;
 mod lag;
 mod losses;
+mod promise;
 mod regions;
 mod report;
 mod site;
@@ -31,6 +32,7 @@ pub use self::disk::{DiskUsage, DiskVitals};
 pub use self::facts::{Facts, Mode, NodeFacts, Role, Vote};
 pub use self::lag::{LAG_MAX_MS, PendingOffsets};
 pub use self::losses::{Copies, FatalLoss, Redundancy, StopCause};
+pub use self::promise::{Files, Promise};
 pub use self::regions::{Region, RegionReport};
 pub use self::report::{
     EndpointVitals, FailoverSettings, Fitness, NodeHealth, Recency, State, TierVitals, Vitals,

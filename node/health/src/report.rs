@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{DiskVitals, LinkFacts, RegionReport, SiteFacts};
 use crate::defect::Defect;
+use crate::promise::Promise;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -24,6 +25,9 @@ pub struct NodeHealth {
     pub vitals: Vitals,
     /// `None` if the node has not reported.
     pub failover: Option<FailoverSettings>,
+    /// `None` if the node has not reported one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub promise: Option<Promise>,
     /// Whether it could take the place of its primary. `None` unless it is a replica that may be promoted.
     pub successor: Option<Fitness>,
     /// Whether its shard at the standby could take over. `None` unless it is a primary at one of two sites.

@@ -55,7 +55,11 @@ impl Fixture {
         let count = layout.shards * (1 + layout.replicas);
         let args = ["--appendonly", "yes", "--ack-mode", layout.ack_mode.name()];
         let setup = Nodes::new().mode(layout.mode);
-        let mut setup = setup.args(&args).args(layout.args);
+        let setup = match layout.has_own_defaults {
+            true => setup.own_defaults(),
+            false => setup.args(&args),
+        };
+        let mut setup = setup.args(layout.args);
         let authority = layout.has_tls.then(CertificateAuthority::new);
         if let Some(authority) = &authority {
             let files = authority.args("server");

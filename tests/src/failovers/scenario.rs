@@ -12,7 +12,7 @@ use crate::cluster::ClusterMode;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scenario {
     /// The primary of a pair is killed, and CLUSTER FAILOVER FORCE promotes the replica. The old primary returns as a
-    /// replica, and is forced in the next round.
+    /// replica, and is forced in the next round. In durable mode the nodes have no settings.
     ReverseFailover,
     /// A primary is killed and replaced by automatic failover.
     Automatic,
@@ -55,6 +55,8 @@ pub(super) struct Layout {
     pub(super) replicas: usize,
     pub(super) witnesses: usize,
     pub(super) ack_mode: AckMode,
+    /// Whether the nodes get no setting for their files or their mode.
+    pub(super) has_own_defaults: bool,
     pub(super) has_tls: bool,
     pub(super) has_endpoints: bool,
     pub(super) breaks_links: bool,
@@ -144,6 +146,7 @@ impl Scenario {
                 _ => 0,
             },
             ack_mode: plan.ack_mode,
+            has_own_defaults: self == ReverseFailover && plan.ack_mode == AckMode::Durable,
             has_tls: plan.has_tls,
             breaks_links: self == Partition,
             fills_disks: matches!(self, FullPrimary | FullReplica),

@@ -3,6 +3,7 @@
 //! ```text
 //!   build.rs           finds the Almandine binary
 //!   server.rs          starts and controls a server process
+//!   fast_settings.rs   what a test's node has in place of the safe defaults
 //!   directory.rs       temporary directories
 //!   wait.rs            waits for conditions
 //!   peers.rs           the Redis and Valkey servers to compare with
@@ -18,6 +19,7 @@
 mod browser;
 pub mod build;
 mod directory;
+mod fast_settings;
 mod http;
 mod node;
 mod peers;

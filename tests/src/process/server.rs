@@ -13,7 +13,7 @@ use almandine_probe::{NodeProcess, free_port};
 
 use super::directory::{Directory, fresh_dir};
 use super::spawn::spawn;
-use super::{build, wait_for, wait_until};
+use super::{build, fast_settings, wait_for, wait_until};
 use crate::golden::{Files, write_tree};
 use crate::resp::{Client, Protocol, Value, info_field};
 use crate::sys;
@@ -88,6 +88,7 @@ pub struct ServerBuilder {
     environment: Vec<(String, String)>,
     input: Option<String>,
     has_test_settings: bool,
+    has_own_defaults: bool,
 }
 
 impl ServerBuilder {
@@ -108,6 +109,7 @@ impl ServerBuilder {
             environment: Vec::new(),
             input: None,
             has_test_settings: true,
+            has_own_defaults: false,
         }
     }
 
@@ -169,10 +171,16 @@ impl ServerBuilder {
         self
     }
 
-    /// Sets no parameter but the port and the directory, for tests of the configuration itself. Other servers allow
+    /// Passes no flag but the port and the directory, for tests of the configuration itself. Other servers allow
     /// DEBUG, save no snapshots, and take some variables from the test's environment.
     pub fn without_test_settings(mut self) -> ServerBuilder {
         self.has_test_settings = false;
+        self
+    }
+
+    /// Leaves persistence and acknowledgements to the product's defaults. Other nodes get `fast_settings.rs`.
+    pub fn own_defaults(mut self) -> ServerBuilder {
+        self.has_own_defaults = true;
         self
     }
 
@@ -224,6 +232,18 @@ impl ServerBuilder {
         self.attempt_in(dir, port)
     }
 
+    fn fast_variables(&self) -> Vec<(String, &'static str)> {
+        if self.has_own_defaults {
+            return Vec::new();
+        }
+        let file = self.config_file.iter().flat_map(fs::read);
+        let file = file.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        let args = self.args.iter().map(|it| it.to_string_lossy().into_owned());
+        let variables = self.environment.iter().map(|it| it.0.clone());
+        let given = Vec::from_iter(file.chain(args).chain(variables).chain(self.input.clone()));
+        fast_settings::variables(&given.join(" "), self.server == Server::Almandine)
+    }
+
     fn attempt_in(&self, dir: PathBuf, port: u16) -> Result<ServerProcess, StartError> {
         let log_path = dir.join("log");
         let inherited = if self.has_test_settings {
@@ -239,6 +259,7 @@ impl ServerBuilder {
             .arg(port.to_string())
             .arg("--dir")
             .arg(&dir)
+            .envs(self.fast_variables())
             .envs(self.environment.iter().cloned())
             .current_dir(&dir)
             .stdin(Stdio::null());
@@ -248,7 +269,10 @@ impl ServerBuilder {
             command.stdin(reader);
         }
         if self.has_test_settings {
-            command.args(["--enable-debug-command", "yes", "--save", ""]);
+            command.args(["--enable-debug-command", "yes"]);
+        }
+        if self.has_test_settings && !self.has_own_defaults {
+            command.args(["--save", ""]);
         }
         // A test that sets the number of threads needs them in use, whatever the environment says.
         let sets_threads = self.args.iter().any(|it| {

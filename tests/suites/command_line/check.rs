@@ -52,7 +52,7 @@ fn rejects_a_configuration_for_the_same_reason_as_startup() {
     dir.write("users.acl", "user app on +gte\n");
     for (text, startup_code, reason) in [
         ("maxmemry 1gb", 1, "did you mean 'maxmemory'?"),
-        ("ack-mode durable", 1, "ack-mode durable needs"),
+        ("tier-size 1gb", 1, "tier-size needs tier-dir"),
         ("user app on +gte", 1, "Error in user declaration"),
         ("aclfile users.acl", 1, "users.acl:1"),
         ("logfile missing/log", 1, "Can't open the log file"),
@@ -249,5 +249,6 @@ fn checks_the_flags_of_a_node() {
     assert_check(&dir, &format!("{tls} --tls-groups foo"), 1, "tls-groups");
     assert_check(&dir, "--aclfile missing", 1, "missing");
     assert_check(&dir, "--no-files --aclfile missing", 0, "files not checked");
-    assert_check(&dir, "--no-files --ack-mode durable", 1, "durable needs");
+    assert_check(&dir, "--no-files --tier-size 1gb", 1, "needs tier-dir");
+    assert_check(&dir, "--no-files --ack-mode durable", 0, "not checked");
 }

@@ -38,10 +38,10 @@ fn all_scenarios_pass_and_clean_up() {
         let row = row.unwrap_or_else(|| panic!("{change:?}: {}", run.out));
         // The counts follow the write gap and rejoin time, each with its unit.
         let counts: Vec<u64> = row[8..].iter().map(|cell| cell.parse().unwrap()).collect();
-        let [confirmed, lost, duplicates, _unconfirmed_lost] = counts[..] else {
+        let [acknowledged, lost, duplicates] = counts[..] else {
             panic!("{row:?}");
         };
-        assert!(confirmed >= 200, "{row:?}");
+        assert!(acknowledged >= 200, "{row:?}");
         assert_eq!((lost, duplicates), (0, 0), "{row:?}");
     }
     let leftovers: Vec<_> = fs::read_dir(&temporary).unwrap().collect();

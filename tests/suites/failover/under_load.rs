@@ -38,8 +38,8 @@ fn nothing_acknowledged_is_lost_when_a_durable_primary_is_killed() {
 }
 
 #[test]
-fn reverse_failover_of_a_durable_cluster_loses_nothing() {
-    run_cluster(AckMode::Durable, Scenario::ReverseFailover, 1, 3);
+fn reverse_failover_of_an_async_cluster() {
+    run_cluster(AckMode::Async, Scenario::ReverseFailover, 1, 4);
 }
 
 #[test]

@@ -84,6 +84,7 @@ impl Param {
             [word] if self.multi_word => (self.read)(params, &split_words(word))?,
             words => (self.read)(params, words)?,
         }
+        params.explicit.insert(self.name);
         params.derive_tls(self.name);
         match self.support {
             Support::Refused(reason) if !self.is_default(params) => Err(ParamError::new(reason)),
@@ -224,19 +225,23 @@ macro_rules! parameters {
             )*)*
             /// The parameters whose default in this process is not the table's. CONFIG REWRITE always writes them.
             pub changed_defaults: Vec<&'static str>,
+            /// Whether files and acknowledgements have Redis's defaults, as under the name `redis-server`.
+            pub has_redis_defaults: bool,
             /// The secrets that environment variables have set. CONFIG REWRITE does not copy them.
             pub environment_secrets: Vec<(&'static str, $crate::params::PasswordHash)>,
-            /// The parameters that keep their value when `tls-port` becomes the only data port.
-            pub explicit_tls: $crate::params::tls_only::ExplicitTls,
+            /// The parameters that have been set, and so keep their value whatever the other parameters imply.
+            pub explicit: $crate::params::explicit::Explicit,
         }
 
-        impl Default for Params {
-            fn default() -> Self {
+        impl Params {
+            /// Returns the defaults that the table states.
+            pub(super) fn from_table() -> Self {
                 Params {
                     $($($field: $crate::params::entry::default_of(&$kind, $default),)*)*
                     changed_defaults: Vec::new(),
+                    has_redis_defaults: false,
                     environment_secrets: Vec::new(),
-                    explicit_tls: Default::default(),
+                    explicit: Default::default(),
                 }
             }
         }

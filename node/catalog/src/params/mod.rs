@@ -14,19 +14,24 @@
 //!   endpoint.rs      endpoint validation                  secret_files.rs   secrets that are read from files
 //!   per_database.rs  values for single databases          probability.rs    error rates of filters
 //!   time_series.rs   defaults of time series              tls_only.rs       what a TLS-only port implies
+//!   defaults.rs      defaults that depend on the node     explicit.rs       which parameters have been set
+//!   min_insync.rs    an automatic or fixed minimum
 //! ```
 //!
 //! Every source uses the same parser for a parameter, so CONFIG SET accepts whatever CONFIG GET prints.
 
 pub mod compound;
 pub mod conf;
+mod defaults;
 pub mod directives;
 mod endpoint;
 mod entry;
 pub mod enums;
+mod explicit;
 pub mod group_name;
 pub mod kind;
 pub mod layers;
+mod min_insync;
 mod modules;
 pub mod node_timeout;
 mod password;
@@ -37,6 +42,7 @@ pub mod secret_files;
 mod security;
 mod sentinel_port;
 mod sharing;
+mod size_limit;
 mod successor;
 mod switch;
 mod table;
@@ -68,6 +74,7 @@ pub use crate::params::enums::{
     LogLevel, Permission, Policy, PreferredEndpoint, Supervised, SyslogFacility, TwoNodePolicy,
 };
 pub use crate::params::kind::{Bytes, MemoryOrPercent};
+pub use crate::params::min_insync::MinInsync;
 pub use crate::params::password::{PasswordHash, sha256_hex};
 pub use crate::params::per_database::{ByDatabase, DATABASE_LIMITS, DATABASE_POLICIES};
 pub use crate::params::successor::Successor;
@@ -181,10 +188,6 @@ impl Params {
         self.check_sentinel_port()?;
         if self.runs_raft() {
             self.check_peer_settings()?;
-        } else if self.ack_mode.is_durable() {
-            return Err(ParamError::new(
-                "ack-mode durable needs replication-group or cluster-enabled, because the in-sync set is stored in the Raft log",
-            ));
         }
         self.resolve_dir()?;
         secret_files::SecretFiles::read(self)?.apply(self);

@@ -39,6 +39,7 @@ impl Param {
             "maxmemory-policy" => params.maxmemory != 0 || !params.database_maxmemory.is_empty(),
             // A node without any endpoint is judged by whether its primary's has clients.
             "endpoint-port" | "endpoint-tls-port" => params.has_endpoint(),
+            "ack-mode" => params.runs_raft(),
             "appendfsync" => params.appendonly,
             "save" => !params.appendonly,
             "tls-port" | "token-issuer" => true,

@@ -12,7 +12,7 @@ fn set(name: &str, value: &str) -> Result<String, String> {
 
 #[test]
 fn defaults_are_in_canonical_form() {
-    let params = Params::default();
+    let params = Params::from_table();
     for param in TABLE {
         let text = String::from_utf8(param.source(&params)).unwrap();
         assert_eq!(text, param.default, "{}", param.name);
@@ -229,8 +229,6 @@ fn rejects_unsupported_and_reports_inert_parameters() {
     assert_eq!(set("preload-file", ""), Ok(String::new()));
     let mut params = Params::default();
     params.set("ack-mode", &[b"durable"]).unwrap();
-    assert!(params.resolve().is_err());
-    params.set("cluster-enabled", &[b"yes"]).unwrap();
     assert!(params.resolve().is_ok());
     let mut params = Params::default();
     assert_eq!(params.without_effect().count(), 0);

@@ -2,17 +2,6 @@
 
 use crate::params::Params;
 
-/// The parameters that have been set, among those that a TLS-only node turns on.
-#[derive(Debug, Clone, Default)]
-pub struct ExplicitTls(Vec<&'static str>);
-
-/// Parameters are equal if their values are, wherever those come from.
-impl PartialEq for ExplicitTls {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
 impl Params {
     /// Whether `tls-port` is the only data port.
     pub fn is_tls_only(&self) -> bool {
@@ -30,42 +19,31 @@ impl Params {
     }
 
     /// Updates the switches that have not been set, after the parameter `name` has been.
-    pub(super) fn derive_tls(&mut self, name: &'static str) {
-        let is_switch = self.tls_switches().iter().any(|it| it.0 == name);
-        if is_switch && !self.explicit_tls.0.contains(&name) {
-            self.explicit_tls.0.push(name);
-        }
+    pub(super) fn derive_tls(&mut self, name: &str) {
         if name == "port" || name == "tls-port" {
             self.set_implied_tls(self.is_tls_only());
         }
     }
 
-    fn set_implied_tls(&mut self, is_on: bool) {
-        let explicit = self.explicit_tls.0.clone();
+    pub(super) fn set_implied_tls(&mut self, is_on: bool) {
+        let explicit = self.explicit.clone();
         for (name, value) in self.tls_switches() {
-            if !explicit.contains(&name) {
+            if !explicit.contains(name) {
                 *value = is_on;
             }
         }
     }
 
-    /// Returns the values that a node with these ports has for the parameters that are not set.
-    pub(super) fn defaults(&self) -> Params {
-        let mut defaults = Params::default();
-        defaults.set_implied_tls(self.is_tls_only());
-        defaults
-    }
-
     /// Whether the node cannot work without the credentials for `tls-cluster`. A standalone node on which the value is
     /// implied needs them only for MIGRATE, which fails without them.
     pub fn needs_tls_cluster(&self) -> bool {
-        self.tls_cluster && (self.runs_raft() || self.explicit_tls.0.contains(&"tls-cluster"))
+        self.tls_cluster && (self.runs_raft() || self.explicit.contains("tls-cluster"))
     }
 
     /// The same for `tls-replication`.
     pub fn needs_tls_replication(&self) -> bool {
         self.tls_replication
-            && (self.replicaof.is_some() || self.explicit_tls.0.contains(&"tls-replication"))
+            && (self.replicaof.is_some() || self.explicit.contains("tls-replication"))
     }
 }
 

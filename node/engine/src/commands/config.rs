@@ -84,8 +84,10 @@ pub fn set(call: &mut NodeCall<'_>) -> CommandResult {
                 .iter()
                 .any(|(param, ..)| param.reason_not_cluster_wide().is_none()));
     // A home region that only one node knew of would move the primaries depending on which node is asked.
-    // Likewise, a failover would end the protection of a database.
-    let needs_all = |name| name == HOME_REGION || database_settings::PARAMETERS.contains(&name);
+    // Likewise, a failover would change the mode, or end the protection of a database.
+    let needs_all = |name| {
+        [HOME_REGION, "ack-mode"].contains(&name) || database_settings::PARAMETERS.contains(&name)
+    };
     let is_always_shared = chosen.iter().any(|(param, ..)| needs_all(param.name))
         && call.params.runs_raft()
         && !settings::is_nested(call);
@@ -158,12 +160,6 @@ pub(super) fn assign(
 ) -> CommandResult {
     let before = call.services.latest_params();
     let after = with_assignments(&before, chosen)?;
-    if after.ack_mode.is_durable() && call.services.cluster().is_none() {
-        return Err(failed(
-            "ack-mode",
-            "durable mode requires a cluster or replication group",
-        ));
-    }
     let mut changed: Vec<String> = chosen
         .iter()
         .filter(|(param, ..)| {

@@ -1,12 +1,12 @@
-//! Describes this node for the comparison of a primary with its possible successors.
+//! Describes this node for the comparison of a primary with its possible successors, and states its promise.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
-use almandine_catalog::params::{self, Params, PasswordHash};
+use almandine_catalog::params::{self, AofDurability, Params, PasswordHash};
 use almandine_cluster::topology::{AckMode, MirrorState, Site};
 use almandine_cluster::view::Verdict;
-use almandine_health::{Capabilities, TierVitals, UserLogins};
+use almandine_health::{Capabilities, Files, Promise, TierVitals, UserLogins};
 use almandine_journal::replication::requirements;
 use almandine_resources::moment::now_ms;
 
@@ -23,15 +23,46 @@ impl Node {
         (used.saturating_sub(exempt + buffers) as u64).saturating_add(unfilled)
     }
 
+    /// Returns the mode that the shard has or would have with this node as its primary.
+    fn mode_as_primary(&self, params: &Params) -> params::AckMode {
+        let Some(view) = self.cluster.as_ref().map(Cluster::cluster_view) else {
+            return params.ack_mode;
+        };
+        // A durable shard stays durable under a primary that has not been told so.
+        if view
+            .own_shard()
+            .is_some_and(|it| it.ack_mode == AckMode::Durable)
+        {
+            return params::AckMode::Durable;
+        }
+        match view.topology.has_chosen_async() && !params.has_explicit_ack_mode() {
+            true => params::AckMode::Async,
+            false => params.ack_mode,
+        }
+    }
+
+    /// Returns what becomes of the writes that this node acknowledges.
+    pub fn promise(&self) -> Promise {
+        let params = self.params();
+        let files = match params.durability() {
+            AofDurability::Synced => Files::SyncedAof,
+            AofDurability::Written => Files::Aof,
+            AofDurability::Nothing if params.save.is_empty() => Files::Nothing,
+            AofDurability::Nothing => Files::Snapshots,
+        };
+        match self.mode_as_primary(&params) {
+            _ if self.cluster.is_none() => Promise::Standalone(files),
+            _ if params.witness => Promise::Witness,
+            params::AckMode::Durable => Promise::Durable(files),
+            params::AckMode::Async => Promise::Async(files),
+        }
+    }
+
     /// Returns the capabilities without the users, whose digests depend on the receiver.
     pub fn capabilities(&self) -> Capabilities {
         let view = self.cluster.as_ref().map(Cluster::cluster_view);
-        let shard = view.as_ref().and_then(|it| it.own_shard());
         let mut params = Params::clone(&self.params());
-        // A durable shard stays durable under a primary that has not been told so.
-        if shard.is_some_and(|it| it.ack_mode == AckMode::Durable) {
-            params.ack_mode = params::AckMode::Durable;
-        }
+        params.ack_mode = self.mode_as_primary(&params);
         let mut own = requirements::configured(&params);
         own.memory = (self.needed_memory(), self.memory_limit(&params));
         own.tier = self.tier.as_ref().map(|tier| TierVitals {

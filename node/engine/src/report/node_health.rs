@@ -50,6 +50,7 @@ pub(super) fn collect(shared: Shared<'_>, report: &NodeReport) -> NodeHealth {
                 .map_or(0, |it| it.min_insync - 1),
             continues_alone: view.is_some_and(|it| it.may_be_only_copy(params)),
         }),
+        promise: Some(node.promise()),
         successor: report.health.successor.clone(),
         standby: report.health.standby.clone(),
         recency: match is_durable && is_complete {

@@ -25,16 +25,17 @@ pub fn configured(params: &Params) -> Capabilities {
         let parameter = Parameter {
             sizes: param.successor_sizes(params)?,
             text: param.successor_text(params),
-            is_default: param.is_default(params),
+            is_default: param.is_default(params) && !params.overrides_derived(param),
             is_list: param.successor == Successor::Includes,
         };
         Some((param.name.to_owned(), parameter))
     });
+    let is_durable = params.runs_raft() && params.ack_mode.is_durable();
     Capabilities {
         parameters: parameters.collect(),
         memory: (0, params.maxmemory),
         clients: (0, params.maxclients as u64),
-        required_replicas: required_replicas(params, params.ack_mode.is_durable()),
+        required_replicas: required_replicas(params, is_durable),
         ..Capabilities::default()
     }
 }
@@ -56,6 +57,7 @@ pub fn required_replicas(params: &Params, is_durable: bool) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use almandine_catalog::params::layers::Layers;
     use almandine_health::{Relation, shortfalls};
 
     use super::*;
@@ -73,6 +75,22 @@ mod tests {
         });
         let found = shortfalls(&primary, &own, Relation::Replica);
         Vec::from_iter(found.into_iter().map(|it| it.text))
+    }
+
+    /// Another release marks its own defaults, so a rolling upgrade depends on this mark.
+    #[test]
+    fn only_a_safe_value_that_no_setting_chose_matches_any_default() {
+        let is_default = |flags: &[(&str, &str)]| {
+            let mut layers = Layers::new(|_| None);
+            for (name, value) in flags {
+                layers.flag(name, &[value.as_bytes()]).unwrap();
+            }
+            let (params, _) = layers.finish().unwrap();
+            configured(&params).parameters["appendonly"].is_default
+        };
+        assert!(is_default(&[]));
+        assert!(!is_default(&[("save", "")]));
+        assert!(!is_default(&[("appendonly", "yes")]));
     }
 
     #[test]

@@ -28,6 +28,7 @@ impl NodeActor {
         let served = shard.send(Drain).into_actor(self);
         // If the command thread has stopped, the process is exiting anyway.
         ctx.spawn(served.map(|_, me, _| {
+            info!("{}", me.node.promise());
             let kinds = me.sockets.as_ref().map(Sockets::kinds);
             for kind in kinds.into_iter().flatten() {
                 info!("Ready to accept connections {kind}");

@@ -97,6 +97,9 @@ impl Cluster {
             .args(self.plan.args.iter().map(String::as_str))
             .args(proxies.iter().flat_map(NodeProxies::args))
             .args(args.iter().copied());
+        if self.plan.has_own_defaults {
+            builder = builder.own_defaults();
+        }
         if self.plan.has_tls_ports {
             builder = builder.args(["--tls-port", &free_port()?.to_string()]);
         }

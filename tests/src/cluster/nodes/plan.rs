@@ -35,6 +35,7 @@ pub struct Plan {
     pub(super) has_file_limits: bool,
     pub(super) has_tls_ports: bool,
     pub(super) has_endpoints: bool,
+    pub(super) has_own_defaults: bool,
 }
 
 impl Default for Plan {
@@ -48,6 +49,7 @@ impl Default for Plan {
             has_file_limits: false,
             has_tls_ports: false,
             has_endpoints: false,
+            has_own_defaults: false,
         }
     }
 }
@@ -98,6 +100,12 @@ impl Plan {
     /// Gives each node an `endpoint-port`.
     pub fn endpoints(mut self) -> Plan {
         self.has_endpoints = true;
+        self
+    }
+
+    /// Leaves persistence and acknowledgements to the product's defaults.
+    pub fn own_defaults(mut self) -> Plan {
+        self.has_own_defaults = true;
         self
     }
 

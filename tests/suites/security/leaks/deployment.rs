@@ -21,7 +21,7 @@ use super::{KEY, MARK, PASSWORD, PASSWORD_SHA256, contains};
 /// The long timeout keeps a busy host from causing a failover. The slow log, the audit log and the tier all receive the marked key.
 const FEATURES: &str = "--appendonly yes --logfile log --pidfile pid --audit-log audit.jsonl --audit-categories write \
     --tier-dir tier --tier-spill-all yes --slowlog-log-slower-than 0 --enable-debug-command yes \
-    --cluster-node-timeout 15000 --threads 1";
+    --cluster-node-timeout 15000 --threads 1 --appendfsync everysec --ack-mode async --two-node-policy primary-survives";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {

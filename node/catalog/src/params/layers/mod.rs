@@ -66,7 +66,7 @@ impl Layers {
     /// Starts from the defaults. `commands` resolves the names used in `rename-command`.
     pub fn new(commands: CommandNames) -> Self {
         Layers {
-            params: Params::default(),
+            params: Params::from_table(),
             saves: Vec::new(),
             accounts: Vec::new(),
             layer: 0,
@@ -82,6 +82,11 @@ impl Layers {
     pub fn change_default(&mut self, name: &'static str, words: &[&[u8]]) -> Result<(), String> {
         self.params.changed_defaults.push(name);
         self.set(name, words)
+    }
+
+    /// Selects Redis's defaults for files and acknowledgements.
+    pub fn use_redis_defaults(&mut self) {
+        self.params.has_redis_defaults = true;
     }
 
     /// Applies the config file at `path`.
@@ -224,6 +229,7 @@ impl Layers {
     /// # Errors
     /// Fails if parameters conflict.
     pub fn finish(mut self) -> Result<(Params, Vec<String>), ParamError> {
+        self.params.derive_defaults();
         self.params.resolve()?;
         for (name, reason) in self.params.without_effect() {
             self.warnings

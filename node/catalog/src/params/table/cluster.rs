@@ -192,21 +192,21 @@ topic! {
             successor: Free,
         }
 
-        /// Size limit in bytes for `quarantine/`, which preserves data that a resync would discard. Applies separately
-        /// to command files and snapshots. The oldest files are removed first, but the newest of each kind is kept. 0
-        /// disables quarantine snapshots.
-        quarantine_max_bytes: u64 {
-            default: "1073741824",
-            kind: Int::memory_from(0),
+        /// Size limit for `quarantine/`, which preserves data that a resync would discard. Without one, only an operator
+        /// removes files. A limit applies separately to command files and snapshots. The oldest files are removed first,
+        /// but the newest of each kind is kept. 0 disables quarantine snapshots.
+        quarantine_max_bytes: Option<u64> {
+            default: "unlimited",
+            kind: BytesOrUnlimited,
             change: Live,
             support: Works,
             successor: Free,
         }
 
         /// Behavior of a primary that restarts while the only other Raft voter is unreachable: `primary-survives`
-        /// resumes serving its data; `consistent` waits for the other node.
+        /// resumes serving its data; `consistent` waits for the other node. The default of a cache is `primary-survives`.
         two_node_policy: TwoNodePolicy {
-            default: "primary-survives",
+            default: "consistent",
             kind: OneOf::ANY,
             change: Live,
             support: Works,
@@ -214,9 +214,10 @@ topic! {
         }
 
         /// When a primary acknowledges a write: `async` after applying it locally, `durable` once every in-sync replica
-        /// also has it. Set it on every node. Switching from `durable` to `async` requires CONFIG SET on the primary.
+        /// also has it. The default of a cache is `async`. Switching from `durable` to `async` requires CONFIG SET, which
+        /// applies to the whole deployment. A standalone node never waits for replicas.
         ack_mode: AckMode {
-            default: "async",
+            default: "durable",
             kind: OneOf::ANY,
             change: Live,
             support: Works,
@@ -224,10 +225,10 @@ topic! {
         }
 
         /// With `ack-mode durable`, the minimum number of in-sync nodes, including the primary, required to accept
-        /// writes.
-        min_insync: u32 {
-            default: "1",
-            kind: Int::new(1, I32),
+        /// writes. `auto` is 2 in a shard that was built with three or more data nodes, and otherwise 1.
+        min_insync: MinInsync {
+            default: "auto",
+            kind: NodesOrAuto,
             change: Live,
             support: Works,
             successor: Rehearsed,
@@ -295,9 +296,9 @@ topic! {
 
         /// Milliseconds for which a shard waits for a member that may have more data than those present, before it
         /// serves without that data. The time does not run while that member loads its files. 0 waits forever. Set it
-        /// on every node, including witnesses.
+        /// on every node, including witnesses. The default of a cache is 60000.
         cluster_return_timeout: u64 {
-            default: "60000",
+            default: "0",
             kind: Int::new(0, I64),
             change: Live,
             support: Works,

@@ -54,11 +54,13 @@ use crate::params::group_name::GroupName;
 use crate::params::kind::{
     AnyBytes, Bytes, Choice, FileName, Int, MemoryOrPercent, MemoryShare, OneOf, Text, YesNo,
 };
+use crate::params::min_insync::{MinInsync, NodesOrAuto};
 use crate::params::node_timeout::{MillisOrAuto, NodeTimeout};
 use crate::params::password::Sha256Hex;
 use crate::params::per_database::{ByDatabase, PerDatabase};
 use crate::params::probability::Probability;
 use crate::params::security::Words;
+use crate::params::size_limit::BytesOrUnlimited;
 use crate::params::switch::YesNoOr;
 use crate::params::time_series::{CompactionPolicy, Difference, Rules};
 use crate::params::version::{DottedVersion, OptionalVersion, RedisVersion, ValkeyVersion};

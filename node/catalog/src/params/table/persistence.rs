@@ -5,7 +5,8 @@ use crate::params::entry::topic;
 topic! {
     "Snapshots" {
         /// Save points, as `seconds changes` pairs: write an RDB snapshot after that many seconds if at least that many
-        /// changes occurred, and on shutdown. Empty disables automatic snapshots.
+        /// changes occurred, and on shutdown. Empty disables automatic snapshots. At startup it also makes the node a
+        /// cache, unless `appendonly` is set to `yes`.
         save: Vec<SavePoint> {
             default: "3600 1 300 100 60 10000",
             kind: SavePoints,
@@ -126,10 +127,11 @@ topic! {
     }
 
     "Append-only file" {
-        /// Log every write to the append-only file (AOF).
+        /// Log every write to the append-only file (AOF). The default is `no` on a witness and on a cache, which is a
+        /// node that starts with `save ""` or an `allkeys-*` policy.
         appendonly: bool {
             flags: ["aof"],
-            default: "no",
+            default: "yes",
             kind: YesNo,
             change: Live,
             support: Works,
@@ -155,9 +157,9 @@ topic! {
         }
 
         /// How often the AOF is fsynced: `always` before replying to a write, `everysec` once per second, `no` when the
-        /// kernel decides.
+        /// kernel decides. The default of a cache is `everysec`.
         appendfsync: Fsync {
-            default: "everysec",
+            default: "always",
             kind: OneOf::ANY,
             change: Live,
             support: Works,

@@ -83,11 +83,11 @@ pub fn run(plan: &Plan, mut progress: impl FnMut(String)) -> Result<Report, Stri
         replicate_until_disconnect(&node, &proxy, bytes)?;
         let case =
             format!("round {round}, {load_mode}, disconnected after {bytes} of {size} bytes");
-        let in_memory = read_contents(&mut node.client());
+        let in_memory = replica_contents(&mut node.client());
         let is_new = is_new_dataset(&previous, &offered, &in_memory)
             .map_err(|reason| format!("{case}: {reason}"))?;
         node.restart(&[]);
-        let in_file = read_contents(&mut node.client());
+        let in_file = replica_contents(&mut node.client());
         let in_file_is_new = is_new_dataset(&previous, &offered, &in_file)
             .map_err(|reason| format!("{case}, after a restart: {reason}"))?;
         if in_file_is_new && !is_new {
@@ -103,6 +103,15 @@ pub fn run(plan: &Plan, mut progress: impl FnMut(String)) -> Result<Report, Stri
         previous = in_file;
     }
     Ok(report)
+}
+
+/// A replica without keys refuses reads until it has synced.
+fn replica_contents(client: &mut Client) -> Contents {
+    let keyspace = client.line("INFO keyspace").ok().and_then(|it| it.text());
+    match keyspace.is_some_and(|it| !it.contains("keys=")) {
+        true => Contents::new(),
+        false => read_contents(client),
+    }
 }
 
 /// Gives the primary a new dataset and replication ID. Returns the contents and the approximate snapshot size.
@@ -172,10 +181,9 @@ fn replicate_until_disconnect(
     proxy.close();
     let is_idle = || {
         let is_down = is(&mut client, "master_link_status", "down");
-        let serves = client
-            .call(&["DBSIZE"])
-            .is_ok_and(|reply| !reply.is_error());
-        is_down && serves && is(&mut client, "master_sync_in_progress", "0")
+        let reply = client.call(&["DBSIZE"]).map(|reply| reply.text());
+        let is_loaded = reply.is_ok_and(|text| text.is_none_or(|it| !it.starts_with("LOADING")));
+        is_down && is_loaded && is(&mut client, "master_sync_in_progress", "0")
     };
     match wait_until(TIMEOUT, is_idle) {
         true => Ok(()),

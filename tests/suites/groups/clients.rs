@@ -182,6 +182,7 @@ fn the_end_of_a_fast_stream_reaches_unused_replicas() {
 #[test]
 fn a_primary_neither_evicts_nor_expires_keys_until_its_lease_returns() {
     let (mut group, primary) = group(3, &["--maxmemory-policy", "allkeys-lru"]);
+    group.call_ok(primary, "CONFIG SET cluster-allow-reads-when-down yes");
     let replicas = [(primary + 1) % 3, (primary + 2) % 3];
     group.call_ok(primary, "DEBUG SET-ACTIVE-EXPIRE 0");
     group.wait_for_reply(primary, "SET expiring v PX 1", &Value::ok());

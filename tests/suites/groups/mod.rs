@@ -3,6 +3,7 @@
 //! ```text
 //!   bootstrap.rs         forming a group, and refusing incompatible nodes
 //!   clients.rs           databases, replica reads, redirects and disconnects
+//!   reads.rs             which nodes refuse reads, and which writes a read waits for
 //!   switchover.rs        FAILOVER, REPLICAOF NO ONE
 //!   external_primary.rs  migrating from and back to a server outside the group
 //!   promotion.rs         only a node with the shard's data is promoted, or resumes after a restart
@@ -24,6 +25,7 @@ mod files;
 mod fixture;
 mod identity;
 mod promotion;
+mod reads;
 mod restarts;
 mod restore;
 mod resyncs;

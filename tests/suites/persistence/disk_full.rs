@@ -105,7 +105,17 @@ fn fill_and_recover(
     assert!(acknowledged > 1000, "{acknowledged}: {}", node.log());
     let mut client = node.client();
     assert_writes_refused(&mut client, reason);
-    let count = check_list(&mut client, acknowledged);
+    if policy == "always" {
+        let reply = client.line("LLEN list").expect("a reply");
+        let hidden = Value::Error(UNCERTAIN.to_vec());
+        assert_eq!(reply, hidden, "the last element can still be lost");
+    } else {
+        check_list(&mut client, acknowledged);
+    }
+    assert_eq!(
+        client.line("PUBLISH news 1").expect("a reply"),
+        Value::Integer(0)
+    );
     assert_eq!(
         client.call(&["GET", "k"]).expect("reads still work"),
         Value::NilBulk
@@ -116,6 +126,7 @@ fn fill_and_recover(
         client.call(&["SET", "k", "v"]).expect("a reply") == Value::ok()
     });
     assert!(recovered, "writes are still refused");
+    let count = check_list(&mut client, acknowledged);
     assert_eq!(
         push(&mut client, count),
         Ok(Value::Integer(count as i64 + 1))

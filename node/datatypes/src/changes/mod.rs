@@ -1,6 +1,7 @@
 //! Changes made by a batch of requests: writes for the journal (the stream that feeds the AOF and the replicas),
 //! touched keys for WATCH, and keyspace notifications.
 
+mod changed_keys;
 mod notification;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,7 @@ use almandine_resources::buffers::{Account, MemoryCharge};
 use almandine_storage::formats::rdb::{self, Compression};
 use almandine_storage::{Databases, Db, ExpiredFields, Kind, ValueRef};
 
+pub use self::changed_keys::ChangedKeys;
 pub use self::notification::Notification;
 
 /// Collects the changes of one command. The dispatcher drains it after each command.
@@ -31,6 +33,8 @@ pub struct Changes {
     pub touched: Vec<(usize, Vec<u8>)>,
     /// The indexes in `touched` that are due to expiry or eviction, which no client has requested.
     pub unrequested: Vec<usize>,
+    /// The keys whose reads must wait for the writes of this batch.
+    pub keys: ChangedKeys,
     /// In chronological order.
     pub notifications: Vec<Notification>,
     /// Index of the current command's first notification.
@@ -107,6 +111,7 @@ impl Changes {
     /// Signals the watchers of `key` without counting a change or sending a notification.
     #[inline]
     pub fn touch(&mut self, db: usize, key: &[u8]) {
+        self.keys.add(key);
         if self.watched {
             self.touched.push((db, key.to_vec()));
         }
@@ -125,7 +130,7 @@ impl Changes {
     fn touch_unrequested(&mut self, db: usize, key: &[u8]) {
         if self.watched {
             self.unrequested.push(self.touched.len());
-            self.touch(db, key);
+            self.touched.push((db, key.to_vec()));
         }
     }
 
@@ -324,6 +329,10 @@ impl Changes {
     /// Records that a key was expired or evicted.
     pub fn removed(&mut self, db: usize, key: &[u8], class: Class, event: &'static str) {
         self.total += 1;
+        match class == Class::EXPIRED {
+            true => self.keys.add_expired(key),
+            false => self.keys.add(key),
+        }
         self.touch_unrequested(db, key);
         self.notify(db, key, class, event);
         let command = self.removal(b"DEL");
@@ -366,6 +375,7 @@ impl Changes {
         let (key, count) = (expired.key.as_slice(), expired.fields.len() as u64);
         self.expired_fields += count;
         self.total += count;
+        self.keys.add_expired(key);
         self.touch_unrequested(db, key);
         let (class, event, command) = match expired.kind {
             Kind::Set => (Class::SET, "sexpired", b"SREM"),

@@ -171,7 +171,11 @@ fn send(call: &mut NodeCall<'_>, kind: Kind) -> CommandResult {
         // Without cluster mode, messages reach replicas through the replication stream. Propagate even if none is
         // connected: the replicas of a newly promoted primary may still be reconnecting.
         let words: Vec<&[u8]> = call.args.from(0).collect();
-        call.changes.journal(&words);
+        match call.services.journal().is_disk_full() {
+            // A message is delivered at most once, so it need not fail with the writes.
+            true => call.changes.journal_unawaited(&words),
+            false => call.changes.journal(&words),
+        }
         is_journalled = true;
     }
     let is_delegated = delivery == Delivery::Delegated;

@@ -20,6 +20,7 @@ use almandine_storage::Disposal;
 use super::Keyspace;
 use super::checks::consistency::{Consistency, record_loaded_writes};
 use super::checks::own_writes::permit_for_buffer;
+use super::checks::recent_writes::add_written_keys;
 use super::keyspace::{KeyRequest, replace_reply};
 use super::memory::client_eviction::charge_receivers;
 use super::memory::compression::{self, Compression};
@@ -436,6 +437,8 @@ impl Core {
         };
         if !deliveries.is_empty() {
             charge_receivers(&self.params, &deliveries);
+            let is_forwarded = |it: &Delivery| it.client.is_forwarded;
+            self.consistency.has_forwarded_output = deliveries.iter().any(is_forwarded);
         }
         deliveries
     }
@@ -459,6 +462,7 @@ fn run_node_handler(call: &mut NodeCall<'_>) -> CommandResult {
         _ => Err(call.command.wrong_arity()),
     };
     call.dbs.set_writing(false);
+    add_written_keys(call.changes, call.command, call.args);
     // A command without declared keys, such as DEBUG OBJECT, thaws values on the spot.
     let failure = call
         .params

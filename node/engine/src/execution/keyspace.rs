@@ -12,6 +12,7 @@ use almandine_resources::memory;
 use almandine_storage::keyspace::tier::PartReads;
 use almandine_storage::{Cause, Databases, Kind, LazyCauses, Rng, Thresholds};
 
+use super::checks::recent_writes::add_written_keys;
 use super::memory::victim_pool::{Eligible, VictimPools, warm_victim};
 use super::requests::prefetch::likely_key;
 use crate::clients::session::{LargeRequest, SplicedValues};
@@ -110,6 +111,7 @@ impl Keyspace {
         let result =
             handler(&mut call).inspect_err(|error| replace_reply(&mut call.reply, start, error));
         self.dbs.set_writing(false);
+        add_written_keys(&mut self.changes, request.command, request.args);
         result
     }
 

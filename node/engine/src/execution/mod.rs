@@ -152,7 +152,7 @@ impl Engine {
         }
         let (node, params, keyspace) = (&core.node, &core.params, &mut core.keyspace);
         let role = RoleState::read(node, params, &core.cluster, now);
-        let (is_replica, rejects_writes) = (role.is_replica(), role.rejects_writes());
+        let (is_replica, awaits_lease) = (role.is_replica(), role.awaits_lease());
         core.registries.local_ttls.is_recording = is_replica && !params.replica_read_only;
         let (classes, is_observed) = (
             params.notify_keyspace_events,
@@ -172,8 +172,8 @@ impl Engine {
         refresh_consistency(core);
         let may_expire = Writer::LazyExpiry.may_write(core);
         core.keyspace.dbs.set_keeps_expired(!may_expire);
-        if previous.rejects_writes() != rejects_writes {
-            routing::set_promotion_pause(core, rejects_writes);
+        if previous.awaits_lease() != awaits_lease {
+            routing::set_promotion_pause(core, awaits_lease);
         }
         if has_new_params {
             self.eviction.check_maxmemory(core);

@@ -42,7 +42,7 @@ impl RoleState {
         };
         let has_lease = cluster.may_act_as_primary(node.uptime_ms_at(now.at));
         let lacks_lease = !(is_primary && has_lease);
-        let is_too_few = |count| count < params.min_insync as usize;
+        let is_too_few = |count| count < view.min_insync;
         RoleState {
             status,
             lacks_replicas: lacks_replicas
@@ -91,6 +91,12 @@ impl RoleState {
     #[inline]
     pub(crate) fn rejects_writes(&self) -> bool {
         self.rejects_writes
+    }
+
+    /// Whether this primary refuses requests until it regains its lease or learns of its successor.
+    #[inline]
+    pub(crate) fn awaits_lease(&self) -> bool {
+        self.rejects_writes || (self.is_fenced && !self.is_replica())
     }
 
     #[inline]

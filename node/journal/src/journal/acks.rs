@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 
 use almandine_catalog::params::{AofDurability, Fsync};
 
-use super::Journal;
+use super::{Inner, Journal};
 
 /// Value of `confirmed` while replies do not wait for replicas.
 const NO_ACKS_REQUIRED: u64 = u64::MAX;
@@ -87,6 +87,24 @@ impl Journal {
         confirmed >= last.offset.max(promoted_at)
     }
 
+    /// Records that a reply or a message waits for `offset`, or would have to.
+    #[inline]
+    pub fn record_awaited(&self, offset: u64) {
+        self.awaited.fetch_max(offset, Ordering::AcqRel);
+    }
+
+    /// Whether a reply or a message waits for the replicas, or would have to. Heartbeats do not count, whereas inherited
+    /// and loaded writes do. It takes no lock.
+    pub fn has_unconfirmed_writes(&self) -> bool {
+        self.confirmed.load(Ordering::Acquire) < self.awaited.load(Ordering::Acquire)
+    }
+
+    /// Whether the replicas confirmed `offset` in an epoch that has ended, and the local copy satisfies `durability`.
+    pub fn was_confirmed(&self, durability: AofDurability, offset: u64) -> bool {
+        offset <= self.locally_durable_offset(durability)
+            && offset <= self.lock().last_write.confirmed
+    }
+
     /// The offset at which the current replication ID starts.
     fn promoted_at(&self) -> u64 {
         self.history().previous().map_or(0, |(_, end)| end)
@@ -139,7 +157,8 @@ impl Journal {
     }
 
     /// Keeps the confirmations of a replaced stream from counting for later writes at the same offsets.
-    pub(super) fn unconfirm_after(&self, offset: u64) {
+    pub(super) fn unconfirm_after(&self, inner: &mut Inner, offset: u64) {
+        inner.last_write.confirmed = inner.last_write.confirmed.min(offset);
         let lower =
             |confirmed: u64| (confirmed != NO_ACKS_REQUIRED).then_some(confirmed.min(offset));
         // It fails if replies do not wait for replicas.
@@ -166,8 +185,14 @@ impl Journal {
         }
     }
 
+    /// Whether replies have stopped waiting for the AOF, because its disk is full.
+    #[inline]
+    pub fn is_disk_full(&self) -> bool {
+        self.is_disk_full.load(Ordering::Acquire)
+    }
+
     fn is_blocked_by_full_disk(&self, offset: u64) -> bool {
-        self.is_disk_full.load(Ordering::Acquire) && self.written.load(Ordering::Acquire) < offset
+        self.is_disk_full() && self.written.load(Ordering::Acquire) < offset
     }
 
     /// On a primary, returns the offset up to which the AOF has every acknowledged write, if there is a complete AOF.
@@ -188,7 +213,7 @@ impl Journal {
     /// Returns the offset up to which this node's local copy satisfies `durability`.
     pub fn locally_durable_offset(&self, durability: AofDurability) -> u64 {
         let offset = self.offset();
-        let mark = match durability {
+        let mark = match self.durability(durability) {
             AofDurability::Nothing => return offset,
             _ if !self.has_aof() => return offset,
             AofDurability::Written => &self.written,
@@ -267,6 +292,36 @@ mod tests {
         assert!(!journal.has_abandoned_writes());
         journal.record_loaded_writes();
         assert!(journal.has_abandoned_writes());
+    }
+
+    #[test]
+    fn a_heartbeat_is_no_unconfirmed_write() {
+        let journal = journal();
+        journal.record_awaited(journal.push(b"123"));
+        assert!(!journal.has_unconfirmed_writes(), "no replica is awaited");
+        journal.await_replicas();
+        journal.push(b"PING");
+        assert!(!journal.has_unconfirmed_writes());
+        let offset = journal.push(b"456");
+        journal.record_awaited(offset);
+        assert!(journal.has_unconfirmed_writes());
+        journal.confirm(offset);
+        assert!(!journal.has_unconfirmed_writes());
+    }
+
+    #[test]
+    fn a_confirmation_outlasts_its_epoch_but_not_its_stream() {
+        let journal = journal();
+        let was_confirmed = |offset| journal.was_confirmed(AofDurability::Nothing, offset);
+        journal.await_replicas();
+        journal.confirm(journal.push(b"12345"));
+        journal.push(b"678");
+        journal.end_ack_epoch();
+        assert!(was_confirmed(5) && !was_confirmed(8));
+        journal.restart(journal.history(), 2);
+        journal.push(b"abc");
+        assert!(was_confirmed(2) && !was_confirmed(5));
+        assert!(journal.has_unconfirmed_writes(), "the loaded writes count");
     }
 
     #[test]

@@ -35,7 +35,7 @@ use almandine_resources::buffers::Account;
 pub use backlog::Backlog;
 pub use checkpoints::Checkpoint;
 use checkpoints::Checkpoints;
-pub use files::{AofSegment, FileCursor};
+pub use files::{AofSegment, FileCursor, PLACE_INTERVAL};
 pub use readers::OffsetUnavailable;
 use readers::Readers;
 pub use sample_times::SampleTimes;
@@ -62,12 +62,16 @@ pub struct Journal {
     forces_fsync: AtomicBool,
     /// The end of the last such append.
     forced_offset: AtomicU64,
+    /// See [`Journal::require_fsync`].
+    requires_fsync: AtomicBool,
     /// Whether the AOF's disk has been full for so long that replies have stopped waiting for it.
     is_disk_full: AtomicBool,
     /// Offset written to the sockets of all caught-up replicas, or `u64::MAX` if there are none.
     sent: AtomicU64,
     /// Offset acknowledged by all replicas that replies wait for, or `u64::MAX` if they wait for none.
     confirmed: AtomicU64,
+    /// The highest offset that output waits for, or would have to. Only heartbeats follow it.
+    awaited: AtomicU64,
     /// Incremented when replies give up waiting for replicas, as on demotion; see [`Journal::ack_epoch`].
     ack_epoch: AtomicU64,
     /// Whether the AOF writer has a pending wakeup.
@@ -149,9 +153,11 @@ impl Journal {
             synced: AtomicU64::new(0),
             forces_fsync: AtomicBool::new(false),
             forced_offset: AtomicU64::new(0),
+            requires_fsync: AtomicBool::new(false),
             is_disk_full: AtomicBool::new(false),
             sent: AtomicU64::new(u64::MAX),
             confirmed: AtomicU64::new(u64::MAX),
+            awaited: AtomicU64::new(0),
             ack_epoch: AtomicU64::new(0),
             writer_notified: AtomicBool::new(false),
             reselections: AtomicU64::new(0),
@@ -268,6 +274,21 @@ impl Journal {
     /// Treats the current batch of writes as with `appendfsync always`.
     pub fn force_fsync(&self) {
         self.forces_fsync.store(true, Ordering::Relaxed);
+    }
+
+    /// Sets whether replies and acknowledgements wait for an fsync whatever the parameters say, because a record on
+    /// disk promises that.
+    pub fn require_fsync(&self, is_required: bool) {
+        self.requires_fsync.store(is_required, Ordering::SeqCst);
+    }
+
+    /// Returns the durability that is in effect while the parameters ask for `configured`.
+    #[inline]
+    pub fn durability(&self, configured: AofDurability) -> AofDurability {
+        match self.requires_fsync.load(Ordering::SeqCst) {
+            true => AofDurability::Synced,
+            false => configured,
+        }
     }
 
     /// Returns whether a batch of [`Journal::force_fsync`] is not fsynced yet.
@@ -389,7 +410,7 @@ impl Journal {
         if !has_reached(&self.confirmed) || !has_reached(&self.sent) {
             return false;
         }
-        let mark = match durability {
+        let mark = match self.durability(durability) {
             AofDurability::Nothing => return true,
             AofDurability::Written if self.awaits_forced_fsync() => &self.synced,
             AofDurability::Written => &self.written,
@@ -475,13 +496,14 @@ impl Journal {
         self.next_checkpoint.store(offset, Ordering::Relaxed);
         self.update_sent(&inner);
         self.files.restart();
-        self.unconfirm_after(offset);
+        self.unconfirm_after(&mut inner, offset);
         self.publish_history(&inner);
         for mark in [
             &self.offset,
             &self.written,
             &self.synced,
             &self.forced_offset,
+            &self.awaited,
         ] {
             mark.store(offset, Ordering::Release);
         }

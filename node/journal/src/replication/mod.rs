@@ -53,6 +53,8 @@ pub struct Replication {
     is_replica: AtomicBool,
     is_connected: AtomicBool,
     count: AtomicUsize,
+    /// Whether the link to the current primary has ever been up.
+    has_synced: AtomicBool,
     /// Incremented on every role change.
     role_epoch: AtomicU64,
     /// Whether a replica is attached, or was recently.
@@ -154,6 +156,11 @@ impl Replication {
         self.is_connected.load(Ordering::Acquire)
     }
 
+    /// Whether this replica has received the live stream of its current primary at some time since it started.
+    pub fn has_synced(&self) -> bool {
+        self.has_synced.load(Ordering::Acquire)
+    }
+
     /// Makes the node a replica of `host:port`.
     pub fn become_replica(&self, host: &str, port: u16, now_ms: i64) {
         self.progress.reset_transfer();
@@ -217,6 +224,7 @@ impl Replication {
 
     fn set_role(&self, is_replica: bool) {
         self.is_connected.store(false, Ordering::Release);
+        self.has_synced.store(false, Ordering::Release);
         self.is_replica.store(is_replica, Ordering::Release);
         self.role_epoch.fetch_add(1, Ordering::AcqRel);
     }
@@ -273,6 +281,7 @@ impl Replication {
             upstream.set_state(state, now_ms);
             let is_connected = state == LinkState::Connected;
             self.is_connected.store(is_connected, Ordering::Release);
+            self.has_synced.fetch_or(is_connected, Ordering::AcqRel);
         });
     }
 

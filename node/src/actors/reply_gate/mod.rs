@@ -38,8 +38,7 @@ thread_local! {
 /// The connections of this thread that are holding replies.
 #[derive(Default)]
 struct Waiting {
-    /// In offset order, except for batches that were reordered between threads, which wait slightly longer than
-    /// necessary.
+    /// In the order in which their barriers are resolved: by epoch, and then by offset.
     list: VecDeque<Waiter>,
     broadcasts: HeldBroadcasts,
     has_waiters: WaiterFlag,
@@ -127,11 +126,18 @@ impl WaiterFlag {
 pub fn wait(barrier: WriteBarrier, waker: Option<&Waker>) -> u64 {
     WAITING.with_borrow_mut(|waiting| {
         let since = waiting.clock;
-        waiting.list.extend(waker.map(|waker| Waiter {
-            barrier,
-            since,
-            waker: waker.clone(),
-        }));
+        if let Some(waker) = waker.cloned() {
+            // A read may wait for an earlier write than those that were held before it.
+            let order = |it: WriteBarrier| (it.ack_epoch, it.offset);
+            let is_earlier = |it: &Waiter| order(it.barrier) <= order(barrier);
+            let waiter = Waiter {
+                barrier,
+                since,
+                waker,
+            };
+            let position = waiting.list.partition_point(is_earlier);
+            waiting.list.insert(position, waiter);
+        }
         waiting.has_waiters.set(true);
         since
     })
@@ -257,7 +263,7 @@ impl ReplyGateActor {
         let timeout_cutoff = timeout_cutoff(timeout_ms);
         WAITING.with_borrow(|waiting| {
             let late = waiting.list.iter();
-            let late = late.take_while(|waiter| waiter.since < timeout_cutoff);
+            let late = late.filter(|waiter| waiter.since < timeout_cutoff);
             late.for_each(|waiter| waiter.waker.wake_by_ref());
         });
     }

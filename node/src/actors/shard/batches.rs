@@ -89,7 +89,19 @@ impl LocalEngine {
             if let Some(written) = written {
                 batch.session.last_write_offset = written.offset;
             }
-            (batch.progress.done, batch.barrier) = (outcome.done, written.or(barriers.observed));
+            let BatchBuffers {
+                buffer,
+                batch: parsed,
+                ..
+            } = &batch.buffers;
+            let requests = Requests {
+                buffer,
+                batch: parsed,
+            };
+            let core = &self.0.engine.borrow().core;
+            let observed = || core.narrow_barrier(barriers.observed?, requests, outcome.done);
+            let barrier = written.or_else(observed);
+            (batch.progress.done, batch.barrier) = (outcome.done, barrier);
         }
         outcomes.iter().map(|outcome| outcome.done).sum()
     }
@@ -141,7 +153,7 @@ impl LocalEngine {
             // If the epoch has ended since the round, its writes stay unconfirmed.
             (Some(earlier), Some(later)) => Some(WriteBarrier {
                 ack_epoch: earlier.ack_epoch,
-                ..later
+                offset: earlier.offset.max(later.offset),
             }),
             (earlier, later) => later.or(earlier),
         };

@@ -55,7 +55,7 @@ pub(super) struct Local {
 pub(super) struct Barriers {
     /// The batch's own writes.
     pub(super) written: Option<WriteBarrier>,
-    /// With `ack-mode durable`, all writes that the batch may have seen.
+    /// With `ack-mode durable` or `appendfsync always`, the unconfirmed writes that the batch may have seen.
     pub(super) observed: Option<WriteBarrier>,
 }
 

@@ -16,6 +16,7 @@ use super::busy_keys::{
 };
 use super::consistency::{ReadBarrier, check_read_barrier};
 use super::memory_checks::{check_database_memory, check_node_memory};
+use super::missing_data::{check_first_copy, check_missing_data};
 use super::own_writes::Writer::{
     self, ActiveExpiry, DropIndex, Eviction, FailoverGetAck, GetAck, Indexes, LazyExpiry,
     Libraries, Migration, Ping, Scripts, SiteMarker, SiteSeal, UrgentTrim,
@@ -165,6 +166,7 @@ restrictions! {
         session: |it| !it.is_readonly && (it.follows_redirects || it.has_seen_primary),
         check: check_barrier,
     }
+    MissingData { node: |core| core.consistency.missing_data.is_some(), check: check_missing_data }
 
     // A request waits only if it would otherwise succeed.
     Pause {
@@ -424,15 +426,6 @@ fn check_loading(it: &mut Request<'_>) -> Verdict {
     let scripting = &it.engine.core.scripting;
     if scripting.lacks_flag(it.command, it.args, it.session, Flags::LOADING) {
         return Err(CommandError::LOADING.into());
-    }
-    Ok(())
-}
-
-fn check_first_copy(it: &mut Request<'_>) -> Verdict {
-    if it.has_any_flag(Flags::READONLY | Flags::SCRIPT_RUNNER) {
-        return Err(Cause::Loading
-            .error("This standby has no copy of the active site yet")
-            .into());
     }
     Ok(())
 }

@@ -6,6 +6,8 @@ pub(super) mod busy_keys;
 pub(super) mod consistency;
 pub(super) mod cross_protocol;
 pub(super) mod memory_checks;
+pub(super) mod missing_data;
 pub(super) mod own_writes;
+pub(super) mod recent_writes;
 pub(super) mod request_flags;
 pub(super) mod routing;

@@ -85,7 +85,9 @@ impl JournalWriter {
         if let Some(recorded) = &mut self.recorded {
             recorded.extend_from_slice(bytes);
         }
-        journal.append(&self.permit, bytes)
+        let offset = journal.append(&self.permit, bytes);
+        journal.record_awaited(offset);
+        offset
     }
 
     pub(in crate::execution) fn start_recording(&mut self) {

@@ -99,8 +99,11 @@ impl Core {
         let command = table::entry(waiter.command.id);
         let reveals_data =
             error_code.is_none() && (accesses_data(command) || command.runs_transaction());
-        // With `ack-mode durable`, a reply that reveals data is held until the replicas have the preceding writes.
-        self.consistency.observe(reveals_data);
+        if reveals_data && command.runs_transaction() {
+            self.consistency.observe_dataset();
+        } else if reveals_data {
+            self.consistency.observe_request(command, request.1);
+        }
         let client = &waiter.session.client;
         self.registries.outgoing.unblock(client, out, reveals_data);
     }

@@ -23,7 +23,6 @@ use crate::clients::session::{Queued, ReplyMode, Session};
 use crate::commands::{Command, Run, table};
 use crate::execution::Caller;
 use crate::execution::checks::admission::{Refusal, Request, Restrictions};
-use crate::execution::checks::consistency::waits_for_writes;
 use crate::execution::checks::cross_protocol;
 use crate::execution::checks::routing::{refresh_subscription_count, should_await_role};
 use crate::execution::cluster::migrate_command::watch_migration;
@@ -252,9 +251,10 @@ impl Engine {
             }
         }
         self.last_command = Some(id);
-        self.core
-            .consistency
-            .observe(waits_for_writes(command) || session.transaction.is_some());
+        match session.transaction {
+            Some(_) => self.core.consistency.observe_dataset(),
+            None => self.core.consistency.observe_request(command, args),
+        }
         if session.transaction.is_some() && !command.traits.contains(Traits::NEVER_QUEUED) {
             self.core.timer().interrupt_run(requests, session);
             queue(session, id, args);

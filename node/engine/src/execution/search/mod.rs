@@ -186,7 +186,7 @@ impl Engine {
             }
             (Owner::Dropper(client, index), Ok(_)) => self.drop_emptied_index(client, &index),
             (Owner::Shard(sender) | Owner::Cursor(sender), result) => {
-                self.core.consistency.observe(true);
+                self.core.consistency.observe_dataset();
                 return Some((
                     sender,
                     result.map_or_else(

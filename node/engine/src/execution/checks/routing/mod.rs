@@ -18,6 +18,8 @@ use tracing::warn;
 
 use self::slots::{Slots, is_shard_pubsub, presence, slot_of_first};
 pub(in crate::execution) use self::slots::{first_slot, requests_of, uses_keys};
+use super::consistency::ReadBarrier;
+use super::missing_data::MissingData;
 use crate::clients::pause::{PauseScope, Purpose};
 use crate::clients::session::Session;
 use crate::cluster::ClusterView;
@@ -30,7 +32,7 @@ use crate::execution::{Core, Engine};
 
 /// Maximum number of keys in one DEL.
 const KEYS_PER_DEL: usize = 64;
-/// How long writes are paused while the primary of a replication group is undetermined.
+/// How long requests wait while it is undetermined whether this node is still the primary.
 const WRITE_PAUSE_MS: i64 = 1000;
 
 impl Engine {
@@ -206,12 +208,12 @@ fn route(
     }
 }
 
-/// Pauses writes when a group's primary stops accepting them, and resumes them afterwards. The gap until it regains
+/// Holds requests when a primary loses its lease, and resumes them afterwards. The gap until it regains
 /// the lease or is replaced is usually short, so waiting is better than an error.
 #[cold]
-pub(in crate::execution) fn set_promotion_pause(core: &Core, rejects_writes: bool) {
+pub(in crate::execution) fn set_promotion_pause(core: &Core, awaits_lease: bool) {
     let pause = &core.node.pause;
-    match rejects_writes {
+    match awaits_lease {
         true => {
             let until_ms = core.steady_ms.saturating_add(WRITE_PAUSE_MS);
             pause.start(
@@ -229,10 +231,14 @@ pub(in crate::execution) fn set_promotion_pause(core: &Core, rejects_writes: boo
 /// to learn which node does.
 #[cold]
 pub(in crate::execution) fn should_await_role(core: &Core, error: &CommandError) -> bool {
-    let may_change = match core.cluster.is_cluster() {
-        true => core.role.is_fenced() && error.cause() == Some(Cause::ClusterDown),
-        false if error.cause() == Some(Cause::MasterDown) => core.consistency.is_durable_primary,
-        false => core.cluster.cluster_view().is_some() && error.cause() == Some(Cause::ReadOnly),
+    let state = &core.consistency;
+    let lacks_lease = state.barrier == Some(ReadBarrier::NoLease);
+    let is_cluster = core.cluster.is_cluster();
+    let may_change = match error.cause() {
+        Some(Cause::ClusterDown) => is_cluster && core.role.is_fenced(),
+        Some(Cause::MasterDown) => lacks_lease || state.missing_data == Some(MissingData::NoCopy),
+        Some(Cause::ReadOnly) => !is_cluster && core.cluster.cluster_view().is_some(),
+        _ => false,
     };
     let is_active = |purpose| core.node.pause.is_active(purpose, core.steady_ms);
     may_change && (is_active(Purpose::Promotion) || is_active(Purpose::Startup))

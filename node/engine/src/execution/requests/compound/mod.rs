@@ -502,7 +502,7 @@ impl Compounds<'_> {
             self.core.consistency.set_ack_epoch(epoch);
         }
         // The reply depends on the dataset.
-        self.core.consistency.observe(true);
+        self.core.consistency.observe_dataset();
         self.core.unblock(client, reply);
         BlockedClients::new(self.core, self.slot_transfers).serve_ready();
     }

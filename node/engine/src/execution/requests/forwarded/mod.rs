@@ -424,7 +424,7 @@ fn answer_without_running(
             return end(End::Unavailable);
         }
         // Like a read, the result counts only once the replicas have the same history.
-        core.consistency.observe(true);
+        core.consistency.observe_dataset();
         let (receipts, key) = (&core.forwarding.receipts, transfer::forwarded(session).key);
         match receipts.find(key, batch.sequence, floor) {
             Lookup::NotRun => {}

@@ -469,7 +469,7 @@ fn restore_subscriptions(
         change_subscription(core, session, &SubscriptionChange::Added(subscription))?;
     }
     if !missed.is_empty() {
-        core.consistency.observe(true);
+        core.consistency.observe_dataset();
         core.registries.outgoing.push(&session.client, &missed);
     }
     Some(())

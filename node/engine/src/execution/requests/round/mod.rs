@@ -232,13 +232,13 @@ impl Engine {
             }
         });
         for partition in partitions.iter_mut() {
-            partition.return_keys(&mut self.core.keyspace.dbs[*db]);
+            partition.return_keys(&mut self.core.keyspace, *db);
         }
     }
 
     /// Passes the results of a round to the journal, the statistics and other clients.
     fn record_round(&mut self, round: &mut Round<'_>, batches: &[RoundBatch<'_>]) {
-        self.core.consistency.observe(true);
+        self.core.consistency.observe_dataset();
         if let Some(writes) = &mut self.core.keyspace.changes.writes {
             let is_awaited = round
                 .outputs

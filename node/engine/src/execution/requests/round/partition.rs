@@ -12,7 +12,7 @@ use almandine_datatypes::string::mget_element;
 use almandine_protocol::Reply;
 use almandine_storage::keyspace::tier::{PartReads, Waiting};
 use almandine_storage::primitives::prefetch::{read_ahead, write_ahead};
-use almandine_storage::{Databases, Db, KeyHasher, Layout, Loan, Waiters};
+use almandine_storage::{Databases, KeyHasher, Layout, Loan, Waiters};
 
 use super::output::{Event, Output};
 use super::reply_budget::{ReplyBudget, SharedBudget};
@@ -123,10 +123,12 @@ impl Partition {
         (own.now_ms, own.thresholds) = (lender.now_ms, lender.thresholds);
         own.changes
             .start_batch(lender.changes.classes, lender.changes.watched);
+        own.changes.keys.follow(&lender.changes.keys);
     }
 
-    pub(super) fn return_keys(&mut self, lender: &mut Db) {
-        lender.take_back(mem::take(&mut self.loan), &mut self.keyspace.dbs);
+    pub(super) fn return_keys(&mut self, lender: &mut Keyspace, db: usize) {
+        lender.dbs[db].take_back(mem::take(&mut self.loan), &mut self.keyspace.dbs);
+        lender.changes.keys.absorb(&mut self.keyspace.changes.keys);
     }
 
     /// Runs queue number `index` of every router.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use almandine_acl::Login;
-use almandine_catalog::params::Params;
+use almandine_catalog::params::{Fsync, Params};
 use almandine_catalog::{Flags, keys};
 use almandine_journal::replication::Replica;
 use almandine_protocol::{Batch, Limits, Parser, write_request};
@@ -353,6 +353,28 @@ fn a_primary_without_a_lease_runs_no_rounds() {
         .iter()
         .for_each(|cluster| cluster.set_lease(0));
     assert_eq!(fixture.taken("GET bar"), 0);
+}
+
+#[test]
+fn a_read_in_a_round_waits_only_for_the_fsync_of_its_own_keys() {
+    let mut fixture = Fixture::new(None);
+    let node = fixture.engine.core.node.clone();
+    let mut params = Params::clone(&node.params());
+    (params.appendonly, params.appendfsync) = (true, Fsync::Always);
+    node.publish(params);
+    node.journal.set_aof_enabled(true);
+    fixture.round(&[lines("SET a 1"), lines("GET a"), lines("GET b")], 4);
+    let journalled = fixture.engine.flush_journal();
+    let barrier = fixture.engine.core.take_output_barrier(journalled);
+    let barrier = barrier.expect("the round has written");
+    let waits = |line| {
+        let (buffer, batch) = &encode(&lines(line));
+        let (core, requests) = (&fixture.engine.core, Requests { buffer, batch });
+        core.narrow_barrier(barrier, requests, 1).is_some()
+    };
+    assert!(waits("GET a") && !waits("GET b"));
+    node.journal.advance(barrier.offset, true);
+    assert!(!waits("GET a"));
 }
 
 #[test]

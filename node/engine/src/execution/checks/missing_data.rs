@@ -1,0 +1,70 @@
+//! Refuses reads on a node that has no copy of the dataset. It would report every key as missing.
+
+use almandine_catalog::{Cause, CommandError, Flags};
+
+use super::admission::{Request, Verdict};
+use super::consistency::request_accesses_data;
+use crate::execution::Core;
+
+const WITNESS: CommandError = CommandError::new(
+    "MASTERDOWN This node is a witness and holds no data. Connect to the primary.",
+)
+.because(Cause::MasterDown);
+const NO_COPY: CommandError =
+    CommandError::new("MASTERDOWN This replica has no copy of its primary's data yet.")
+        .because(Cause::MasterDown);
+
+/// Why a node has no dataset to read from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::execution) enum MissingData {
+    Witness,
+    /// A replica has not synced and has no keys, or has dropped its keys for a full resync that did not complete.
+    NoCopy,
+}
+
+impl MissingData {
+    #[inline]
+    pub(super) fn of(core: &Core) -> Option<MissingData> {
+        if core.params.witness {
+            return Some(MissingData::Witness);
+        }
+        (core.role.is_link_down() && lacks_copy(core)).then_some(MissingData::NoCopy)
+    }
+
+    pub(super) fn error(self) -> CommandError {
+        match self {
+            MissingData::Witness => WITNESS,
+            MissingData::NoCopy => NO_COPY,
+        }
+    }
+}
+
+fn lacks_copy(core: &Core) -> bool {
+    let view = core.cluster.cluster_mode_view();
+    let shard = view.and_then(|view| view.own_shard());
+    if shard.is_some_and(|shard| shard.slots.is_empty()) {
+        return false;
+    }
+    // Keys from the node's files, or from before a role change, are stale data, for `replica-serve-stale-data` to decide.
+    let replication = &core.node.replication;
+    replication.is_flushed_for_resync()
+        || (!replication.has_synced() && core.keyspace.key_count() == 0)
+}
+
+pub(super) fn check_missing_data(it: &mut Request<'_>) -> Verdict {
+    match it.engine.core.consistency.missing_data {
+        Some(missing) if request_accesses_data(it.command, it.args, it.session) => {
+            Err(missing.error().into())
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn check_first_copy(it: &mut Request<'_>) -> Verdict {
+    if it.has_any_flag(Flags::READONLY | Flags::SCRIPT_RUNNER) {
+        return Err(Cause::Loading
+            .error("This standby has no copy of the active site yet")
+            .into());
+    }
+    Ok(())
+}

@@ -145,6 +145,30 @@ fn second_sigterm_does_not_interrupt_shutdown() {
 }
 
 #[test]
+fn a_kill_during_the_wait_for_replicas_loses_no_write() {
+    let (mut node, _replica) = start_pending_shutdown();
+    node.kill();
+    node.restart(&[]);
+    let value = node.client().line("GET key").ok();
+    assert_eq!(value, Some(Value::bulk("value")));
+}
+
+#[test]
+fn a_shutdown_after_an_aborted_one_saves_the_writes_in_between() {
+    let (mut node, replica) = start_pending_shutdown();
+    node.allow_warning("Shutdown manually aborted");
+    let mut client = node.client();
+    ok(&mut client, "SHUTDOWN ABORT");
+    ok(&mut client, "SET key later");
+    replica.thaw();
+    signal(&node, libc::SIGTERM);
+    assert_eq!(wait_for_exit(&mut node).code(), Some(0));
+    node.restart(&[]);
+    let value = node.client().line("GET key").ok();
+    assert_eq!(value, Some(Value::bulk("later")));
+}
+
+#[test]
 fn sigint_during_shutdown_exits_immediately() {
     let (mut node, _replica) = start_pending_shutdown();
     node.allow_warning("discarding unsaved data");

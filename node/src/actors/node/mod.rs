@@ -27,7 +27,7 @@ use almandine_engine::node::Node;
 use almandine_engine::node::effects::ShutdownParams;
 use almandine_journal::journal::History;
 use almandine_resources::moment::steady_ms;
-use almandine_storage::formats::aof::{Coverage, IdSpan, Manifest};
+use almandine_storage::formats::aof::{Coverage, Manifest};
 use tracing::{error, info, warn};
 
 use self::effects::Addresses;
@@ -44,8 +44,8 @@ use super::handshake::Handshakes;
 use super::http::{self, HttpActor};
 use super::incident_file::IncidentFileActor;
 use super::listener::{ListenerActor, Sockets};
-use super::persistence::PersistenceActor;
 use super::persistence::file_age::file_age;
+use super::persistence::{PersistenceActor, synced_record};
 use super::rehearsal::RehearsalActor;
 use super::replication::ReplicationActor;
 use super::reply_gate::{ReplyGate, ReplyGateActor, ReplyGates, WaiterFlag};
@@ -76,6 +76,8 @@ pub struct NodeActor {
     membership: Option<Membership>,
     /// How the previous process stopped, if it did so cleanly.
     clean_stop: Option<CleanStop>,
+    /// Whether the previous process has fsynced each write before it acknowledged it.
+    has_synced_record: bool,
     token_source: Option<token::Source>,
     seed: u64,
     transport: Transport,
@@ -95,12 +97,11 @@ pub struct NodeActor {
     shutdown_requests: Vec<ShutdownParams>,
     /// Incremented when a shutdown starts or is cancelled, so that stale replies are ignored.
     shutdown_attempt: u64,
-    /// The deadline for handing over the primary role and for replicas to catch up.
+    /// The deadline for handing over the primary role and for replicas to catch up, if the shutdown still waits for them.
     shutdown_deadline: Option<Instant>,
     /// The timer that polls replication during a shutdown.
     shutdown_timer: Option<SpawnHandle>,
-    /// Whether the final snapshot of this shutdown has been saved.
-    has_final_snapshot: bool,
+    final_snapshot: shutdown::FinalSnapshot,
     is_stopping: bool,
 }
 
@@ -125,6 +126,7 @@ impl NodeActor {
         }
         NodeActor {
             seed: node.seed,
+            has_synced_record: synced_record::adopt(&node),
             node,
             addresses,
             connections: Arc::default(),
@@ -153,7 +155,7 @@ impl NodeActor {
             shutdown_attempt: 0,
             shutdown_deadline: None,
             shutdown_timer: None,
-            has_final_snapshot: false,
+            final_snapshot: shutdown::FinalSnapshot::None,
             is_stopping: false,
         }
     }
@@ -253,7 +255,7 @@ impl NodeActor {
         let known = loaded
             .manifest
             .as_ref()
-            .and_then(|manifest| history_from_id_spans(&manifest.id_spans));
+            .and_then(|manifest| loader::history_from_id_spans(&manifest.id_spans));
         let known = known.or_else(|| loaded.history.clone());
         let Some(mut history) = known.or(loaded.fingerprint.map(History::new)) else {
             return History::new(fresh);
@@ -274,14 +276,12 @@ impl NodeActor {
             .cluster
             .as_ref()
             .is_some_and(|cluster| cluster.is_new);
-        is_new
-            || (loaded.appendonly && loaded.manifest.as_ref().is_some_and(is_current))
-            || self.is_final_snapshot(loaded)
+        is_new || loaded.manifest.as_ref().is_some_and(is_current) || self.is_final_snapshot(loaded)
     }
 
     fn is_final_snapshot(&self, loaded: &loader::Recovered) -> bool {
         // Without a history, the node could not compare its offset with those of its peers.
-        let is_snapshot = loaded.manifest.is_none() && loaded.history.is_some();
+        let is_snapshot = loaded.is_snapshot && loaded.history.is_some();
         let is_on_disk = |record: &CleanStop| {
             FinalFile::snapshot(&self.node.params()).is_ok_and(|it| it == record.file)
         };
@@ -304,13 +304,15 @@ impl NodeActor {
         };
         let history = self.history_after(&loaded);
         self.node.journal.restart(history, loaded.offset);
-        if loaded.fingerprint.is_some() || loaded.history.is_some() {
+        if loaded.fingerprint.is_some() || loaded.history.is_some() || loaded.manifest.is_some() {
             // The files have a replication ID, recorded or derived from their contents (`fingerprint`). Peers assume
             // that the same ID and offset mean the same data, so every write must advance the offset, even with no
             // replica connected.
             self.node.journal.enable();
         }
         self.node.persistence.lock().loaded = loaded.keys;
+        self.node.persistence.lock().has_synced_aof =
+            self.has_synced_record && is_complete && loaded.is_own_aof;
         let exit_guard = ExitGuard::new(Child::Persistence, me.clone().recipient());
         let (node, gates) = (self.node.clone(), self.all_gates.clone());
         let actor =
@@ -319,7 +321,12 @@ impl NodeActor {
             Ok(actor) => actor,
             Err(error) => {
                 let cause = std::error::Error::source(&error).map(ToString::to_string);
-                error!(%error, cause, "Cannot open the AOF");
+                error!(
+                    %error,
+                    cause,
+                    "Cannot open the AOF. Give the node a writable directory with --dir, or run it as a cache \
+                     without files with --save \"\" and without appendonly yes"
+                );
                 System::current().stop_with_code(1);
                 return;
             }
@@ -446,16 +453,6 @@ impl NodeActor {
 /// Publishes an actor's address. Only one node runs per process; a second call is ignored.
 fn register<A: Clone>(at: &OnceLock<A>, actor: &A) {
     let _ = at.set(actor.clone());
-}
-
-/// Restores the replication history from a manifest's replication IDs, if they are complete.
-fn history_from_id_spans(id_spans: &[IdSpan]) -> Option<History> {
-    let (last, earlier) = id_spans.split_last()?;
-    let earlier = earlier
-        .iter()
-        .map(|id_span| Some((id_span.id.parse().ok()?, id_span.end?)));
-    let id = last.id.parse().ok().filter(|_| last.end.is_none())?;
-    Some(History::restore(id, earlier.collect::<Option<_>>()?))
 }
 
 impl Actor for NodeActor {

@@ -1,16 +1,20 @@
-//! Graceful shutdown: hands over the primary role, lets replicas catch up, saves a snapshot if needed, flushes the AOF,
-//! records and announces the clean stop, and stops the threads.
+//! Graceful shutdown: hands over the primary role, pauses writes, saves a snapshot if needed, lets replicas catch up,
+//! flushes the AOF, records and announces the clean stop, and stops the threads.
 //!
 //! ```text
-//!   request ──▶ hand over ──▶ catch up ──▶ save ──▶ stop ──▶ announce ──▶ exit
-//!                 └────────────┴── bounded by shutdown-timeout; skipped with NOW or FORCE
+//!   request ──▶ hand over ──▶ save ──▶ catch up ──▶ stop ──▶ announce ──▶ exit
+//!                 └─────────────────────┴── bounded by shutdown-timeout; skipped with NOW or FORCE
 //! ```
+//!
+//! A supervisor kills a process that takes too long, by default after about as long as `shutdown-timeout`. The snapshot
+//! therefore comes before the wait for replicas.
 
 use std::time::{Duration, Instant};
 
 use actix::{ActorFutureExt, AsyncContext, Context, Handler, System, WrapFuture};
 use almandine_catalog::params::ShutdownOptions;
 use almandine_cluster::failover::ShutdownOutcome;
+use almandine_cluster::topology::AckMode;
 use almandine_engine::clients::pause::{FOREVER_MS, PauseScope, Purpose};
 use almandine_engine::node::effects::{Shutdown, ShutdownParams};
 use almandine_resources::moment::steady_ms;
@@ -42,6 +46,23 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The options that skip the switchover and the wait for replicas.
 const IMMEDIATE: ShutdownOptions = ShutdownOptions::NOW.union(ShutdownOptions::FORCE);
 
+/// The state of the snapshot that a shutdown saves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FinalSnapshot {
+    None,
+    /// Writes were paused at this offset, and the snapshot has been requested.
+    Running {
+        offset: u64,
+    },
+    /// The snapshot of a cancelled shutdown is still running, and lacks the writes since then.
+    Abandoned {
+        is_needed_again: bool,
+    },
+    Saved {
+        offset: u64,
+    },
+}
+
 impl NodeActor {
     fn start_shutdown(&mut self, request: ShutdownParams, ctx: &mut Context<Self>) {
         let is_first = self.shutdown_requests.is_empty();
@@ -52,20 +73,61 @@ impl NodeActor {
         info!("User requested shutdown...");
         self.node.set_shutting_down(true);
         self.report_stage();
-        let timeout = Duration::from_secs(self.node.params().shutdown_timeout);
+        let timeout = self.wait_limit();
         self.shutdown_attempt += 1;
-        self.shutdown_deadline = Some(Instant::now() + timeout);
         // A node that is still loading has no unreplicated writes.
-        let waits = !request.options.intersects(IMMEDIATE) && self.persistence.is_some();
+        let waits = !request.options.intersects(IMMEDIATE)
+            && self.persistence.is_some()
+            && !timeout.is_zero();
+        self.shutdown_deadline = waits.then(|| Instant::now() + timeout);
         match (&self.config, &self.node.cluster) {
-            _ if !waits || timeout.is_zero() => self.save(ctx),
-            (Some(config), Some(_)) => config.do_send(PrepareShutdown::Start {
+            (Some(config), Some(_)) if waits => config.do_send(PrepareShutdown::Start {
                 attempt: self.shutdown_attempt,
                 timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
                 reply_to: ctx.address().recipient(),
             }),
-            _ => self.catch_up(ctx),
+            _ => self.pause_and_save(ctx),
         }
+    }
+
+    /// Returns how long the switchover and the wait for replicas may take together.
+    fn wait_limit(&self) -> Duration {
+        let timeout = Duration::from_secs(self.node.params().shutdown_timeout);
+        let Some(view) = self.node.cluster.as_ref().map(|it| it.cluster_view()) else {
+            return timeout;
+        };
+        // A member needs time to save and to announce its stop. If it is killed before that, an async shard promotes a
+        // lagging replica instead of waiting for these files.
+        let is_async = view
+            .own_shard()
+            .is_some_and(|it| it.ack_mode == AckMode::Async);
+        let has_aof = self.node.persistence.aof().is_some();
+        match self.depends_on_final_snapshot() || (is_async && has_aof) {
+            true => timeout / 2,
+            false => timeout,
+        }
+    }
+
+    fn wants_final_snapshot(&self) -> bool {
+        let first = self.shutdown_requests.first();
+        let options = first.map_or(ShutdownOptions::empty(), |request| request.options);
+        // Do not overwrite the snapshot with an empty dataset during a full resync.
+        let by_default = !self.node.replication.is_flushed_for_resync()
+            && !self.node.params().save.is_empty()
+            && !options.contains(ShutdownOptions::NOSAVE);
+        by_default || options.contains(ShutdownOptions::SAVE)
+    }
+
+    /// Whether a kill before the final snapshot would lose writes.
+    fn depends_on_final_snapshot(&self) -> bool {
+        let aof = self.node.persistence.aof();
+        self.wants_final_snapshot() && aof.is_none_or(|aof| aof.is_disk_full)
+    }
+
+    /// Whether a replica lacks writes, and this shutdown waits for that.
+    fn awaits_replicas(&self) -> bool {
+        let (in_sync, count) = self.count_caught_up_replicas();
+        self.shutdown_deadline.is_some() && in_sync < count
     }
 
     /// Returns the number of replicas that have acknowledged every write, fsynced or not, and the number of all
@@ -80,7 +142,7 @@ impl NodeActor {
     /// write. The replica keeps acknowledging until then, so that no write stalls.
     fn leave_in_sync(&mut self, ctx: &mut Context<Self>) {
         if !self.is_removable_from_in_sync() {
-            return self.catch_up(ctx);
+            return self.pause_and_save(ctx);
         }
         if let Some(replication) = &self.replication {
             replication.do_send(AnnounceShutdown);
@@ -91,36 +153,70 @@ impl NodeActor {
                 && let Some(poll) = me.shutdown_timer.take()
             {
                 ctx.cancel_future(poll);
-                me.catch_up(ctx);
+                me.pause_and_save(ctx);
             }
         }));
     }
 
     fn is_removable_from_in_sync(&self) -> bool {
         let view = self.node.cluster.as_ref().map(|it| it.cluster_view());
-        let min_insync = self.node.params().min_insync as usize;
+        // The last replica stays promotable while no write waits for it, if it can trust its files afterwards.
+        let kept = match self.node.params().durability() {
+            almandine_catalog::params::AofDurability::Synced => 2,
+            _ => 1,
+        };
         view.is_some_and(|it| {
-            it.in_sync.contains(&it.myself) && it.in_sync_count > Some(min_insync)
+            it.in_sync.contains(&it.myself) && it.in_sync_count > Some(it.min_insync.max(kept))
         })
+    }
+
+    /// Pauses writes until the exit, so that the snapshot and the replicas get every acknowledged write.
+    fn pause_and_save(&mut self, ctx: &mut Context<Self>) {
+        let (pause, scope) = (&self.node.pause, PauseScope::Writers);
+        pause.start(Purpose::Shutdown, FOREVER_MS, scope, steady_ms());
+        let Some(replication) = self.replication.as_ref().filter(|_| self.awaits_replicas()) else {
+            return self.save(ctx);
+        };
+        // The request is part of the stream. After the snapshot, it would put the replicas ahead of that file.
+        let requested = replication.send(RequestAcks).timeout(COMMAND_TIMEOUT);
+        let attempt = self.shutdown_attempt;
+        ctx.spawn(requested.into_actor(self).map(move |_, me, ctx| {
+            if attempt == me.shutdown_attempt {
+                me.save(ctx);
+            }
+        }));
+    }
+
+    fn save(&mut self, ctx: &mut Context<Self>) {
+        match (&self.persistence, self.final_snapshot) {
+            (Some(_), FinalSnapshot::Abandoned { .. }) if self.wants_final_snapshot() => {
+                self.final_snapshot = FinalSnapshot::Abandoned {
+                    is_needed_again: true,
+                };
+            }
+            (Some(persistence), _) if self.wants_final_snapshot() => {
+                let offset = self.node.journal.offset();
+                self.final_snapshot = FinalSnapshot::Running { offset };
+                persistence.do_send(FinalSave(ctx.address().recipient()));
+            }
+            // This includes a node that is still loading, which must not overwrite its files.
+            _ => self.after_save(ctx),
+        }
+    }
+
+    fn after_save(&mut self, ctx: &mut Context<Self>) {
+        match self.shutdown_deadline.is_some() && self.drain == endpoint::Drain::Off {
+            true => self.drain_endpoint(Self::catch_up, ctx),
+            false => self.catch_up(ctx),
+        }
     }
 
     /// Waits until the replicas have received every acknowledged write.
     fn catch_up(&mut self, ctx: &mut Context<Self>) {
-        let (in_sync, count) = self.count_caught_up_replicas();
-        if in_sync == count {
-            return self.save(ctx);
+        if !self.awaits_replicas() {
+            return self.stop(ctx);
         }
         info!("Waiting for replicas before shutting down.");
-        let pause = &self.node.pause;
-        pause.start(
-            Purpose::Shutdown,
-            FOREVER_MS,
-            PauseScope::Writers,
-            steady_ms(),
-        );
-        if let Some(replication) = &self.replication {
-            replication.do_send(RequestAcks);
-        }
         self.shutdown_timer = Some(ctx.run_interval(CATCH_UP_POLL, Self::check_replicas));
     }
 
@@ -144,35 +240,12 @@ impl NodeActor {
             }
         }
         info!("{in_sync} of {count} replicas are in sync when shutting down.");
-        self.save(ctx);
-    }
-
-    fn save(&mut self, ctx: &mut Context<Self>) {
-        let first = self
-            .shutdown_requests
-            .first()
-            .map(|request| request.options);
-        let (options, params) = (
-            first.unwrap_or(ShutdownOptions::empty()),
-            self.node.params(),
-        );
-        // Do not overwrite the snapshot with an empty dataset during a full resync.
-        let has_data = !self.node.replication.is_flushed_for_resync();
-        let by_default =
-            has_data && !params.save.is_empty() && !options.contains(ShutdownOptions::NOSAVE);
-        match &self.persistence {
-            Some(persistence) if by_default || options.contains(ShutdownOptions::SAVE) => {
-                // Later writes would be missing from the snapshot.
-                let pause = &self.node.pause;
-                pause.start(
-                    Purpose::Shutdown,
-                    FOREVER_MS,
-                    PauseScope::Writers,
-                    steady_ms(),
-                );
-                persistence.do_send(FinalSave(ctx.address().recipient()));
+        self.shutdown_deadline = None;
+        // The stream can grow during the wait: a replica applies its primary's writes, and WAIT requests acknowledgements.
+        match self.final_snapshot {
+            FinalSnapshot::Saved { offset } if offset != self.node.journal.offset() => {
+                self.save(ctx)
             }
-            // This includes a node that is still loading, which must not overwrite its files.
             _ => self.stop(ctx),
         }
     }
@@ -181,6 +254,14 @@ impl NodeActor {
     fn cancel_shutdown(&mut self, ctx: &mut Context<Self>) {
         self.node.set_shutting_down(false);
         self.shutdown_attempt += 1;
+        self.final_snapshot = match self.final_snapshot {
+            FinalSnapshot::None | FinalSnapshot::Saved { .. } => FinalSnapshot::None,
+            FinalSnapshot::Running { .. } | FinalSnapshot::Abandoned { .. } => {
+                FinalSnapshot::Abandoned {
+                    is_needed_again: false,
+                }
+            }
+        };
         if let (Some(config), Some(_)) = (&self.config, &self.node.cluster) {
             config.do_send(PrepareShutdown::Cancel);
         }
@@ -257,7 +338,8 @@ impl NodeActor {
             return false;
         };
         // A replica goes on applying writes while it saves.
-        let is_saved = self.has_final_snapshot && files.changes() == files.lock().saved_changes;
+        let is_saved = matches!(self.final_snapshot, FinalSnapshot::Saved { .. })
+            && files.changes() == files.lock().saved_changes;
         let file = match files.aof() {
             Some(aof) if !aof.is_disk_full => Ok(FinalFile::Aof),
             None if is_saved => FinalFile::snapshot(&params),
@@ -341,7 +423,10 @@ impl Handler<ShutdownReady> for NodeActor {
                     reason,
                     "Switchover failed; the shard is left without a primary"
                 );
-                self.drain_endpoint(Self::catch_up, ctx);
+                match self.depends_on_final_snapshot() {
+                    true => self.pause_and_save(ctx),
+                    false => self.drain_endpoint(Self::pause_and_save, ctx),
+                }
             }
         }
     }
@@ -351,16 +436,20 @@ impl Handler<FinalSaveDone> for NodeActor {
     type Result = ();
 
     fn handle(&mut self, FinalSaveDone(is_saved): FinalSaveDone, ctx: &mut Context<Self>) {
-        if self.shutdown_requests.is_empty() {
-            return;
-        }
+        let offset = match std::mem::replace(&mut self.final_snapshot, FinalSnapshot::None) {
+            FinalSnapshot::Running { offset } => offset,
+            FinalSnapshot::Abandoned {
+                is_needed_again: true,
+            } => return self.save(ctx),
+            _ => return,
+        };
         let requests = self.shutdown_requests.iter();
         let options = requests.fold(ShutdownOptions::empty(), |all, request| {
             all.union(request.options)
         });
-        self.has_final_snapshot = is_saved;
         if is_saved {
-            self.stop(ctx);
+            self.final_snapshot = FinalSnapshot::Saved { offset };
+            self.after_save(ctx);
         } else if options.contains(ShutdownOptions::FORCE) {
             warn!("Error trying to save the DB, exit anyway.");
             self.stop(ctx);

@@ -279,6 +279,26 @@ fn shutdown_without_replica_logs_warning() {
 }
 
 #[test]
+fn wait_needs_a_replica_that_may_be_promoted() {
+    let mut cluster = shard(2, &["--ack-mode", "async"]);
+    cluster.call_ok(1, "CONFIG SET cluster-replica-no-failover yes");
+    cluster.wait("the flag, and three voters", |it| {
+        let nodes = it.call(0, "CLUSTER NODES").text().unwrap_or_default();
+        nodes.contains("nofailover") && it.raft_status(0).is_some_and(|raft| raft.voters == 3)
+    });
+    cluster.freeze(2);
+    let mut client = cluster.client(0);
+    assert_eq!(client.line("SET a 1").unwrap(), Value::ok());
+    cluster.wait("the write", |_| {
+        let offset = |number| replication(&cluster, number, "master_repl_offset");
+        offset(1) == offset(0)
+    });
+    assert_eq!(client.line("WAIT 1 100").unwrap(), Value::Integer(0));
+    cluster.thaw(2);
+    assert_eq!(client.line("WAIT 2 0").unwrap(), Value::Integer(2));
+}
+
+#[test]
 fn pending_shutdown_can_be_aborted() {
     let mut cluster = shard(1, &[]);
     cluster.allow_warning("the shard is left without a primary");

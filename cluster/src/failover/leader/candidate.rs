@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use super::Leader;
-use super::region_delay::{awaits_other_region, is_preferred_neighbour, waits_for_region};
+use super::region_delay::{awaits_other_region, waits_for_region};
 use crate::failover::context::is_recent;
 use crate::failover::standing::Gap;
 use crate::failover::waiting::{awaits_better_copy, is_emptied};
@@ -24,12 +24,7 @@ impl Leader {
         cx: &Context<'_>,
     ) -> Option<NodeId> {
         let shard = cx.local.shard(id)?;
-        let reports = cx.local.replicas(id).filter_map(|node| {
-            let data = cx.fresh_report(node)?;
-            self.is_eligible(shard, node, data, cx)
-                .then_some((node, data))
-        });
-        let eligible = Vec::from_iter(reports);
+        let eligible = Vec::from_iter(self.eligible(id, shard, cx));
         let rank = |&(node, data): &(NodeId, DataState)| {
             let is_impaired = cx.status_of(node).impairment.is_some();
             let Position { epoch, offset } = data.position;
@@ -47,14 +42,14 @@ impl Leader {
             (Reverse(rank), is_impaired, remoteness, data.priority, node)
         };
         let best = eligible.iter().copied().min_by_key(rank)?;
-        let neighbours =
-            (eligible.iter().copied()).filter(|&it| is_preferred_neighbour(shard, it, best.1, cx));
-        let (node, data) = if cx.local.are_neighbours(primary, best.0) {
-            best
-        } else {
-            neighbours.min_by_key(rank).unwrap_or(best)
-        };
-        if waits_for_region(primary, node, cx.detector.reported_at(primary), cx) {
+        // In async mode the highest offset wins in any region, because WAIT may have confirmed those writes.
+        let neighbours = eligible.iter().copied().filter(|&(node, data)| {
+            shard.ack_mode == AckMode::Durable
+                && data.is_complete
+                && cx.local.are_neighbours(primary, node)
+        });
+        let (node, data) = neighbours.min_by_key(rank).unwrap_or(best);
+        if self.is_delayed(id, node, cx.detector.reported_at(primary), cx) {
             return None;
         }
         // A restarted primary that has more data resumes as soon as it has compared offsets.
@@ -66,6 +61,42 @@ impl Leader {
         let must_wait = !Bug::IncompletePrimary.is_planted()
             && awaits_better_copy((id, shard), (node, data), &eligible, cx);
         (!primary_is_ahead && !must_wait).then_some(node)
+    }
+
+    fn eligible(
+        &self,
+        id: ShardId,
+        shard: &Shard,
+        cx: &Context<'_>,
+    ) -> impl Iterator<Item = (NodeId, DataState)> {
+        let reports = cx
+            .local
+            .replicas(id)
+            .filter_map(|node| Some((node, cx.fresh_report(node)?)));
+        reports.filter(move |&(node, data)| self.is_eligible(shard, node, data, cx))
+    }
+
+    /// Returns whether the promotion of `successor` waits for the primary's region.
+    pub(super) fn is_delayed(
+        &self,
+        id: ShardId,
+        successor: NodeId,
+        last_seen_at: u64,
+        cx: &Context<'_>,
+    ) -> bool {
+        let Some(shard) = cx.local.shard(id) else {
+            return false;
+        };
+        let is_neighbour = |node| cx.local.are_neighbours(shard.primary, node);
+        // A neighbour that has kept running shows that the region is not cut off, even if it lacks the last writes.
+        let running_neighbour = self.eligible(id, shard, cx).find(|&(node, data)| {
+            is_neighbour(node) && data.is_complete && cx.standing_of(node).gap.is_none()
+        });
+        let nearest = match running_neighbour {
+            Some((neighbour, _)) if !is_neighbour(successor) => neighbour,
+            _ => successor,
+        };
+        waits_for_region(shard.primary, nearest, last_seen_at, cx)
     }
 
     fn is_eligible(&self, shard: &Shard, node: NodeId, data: DataState, cx: &Context<'_>) -> bool {
@@ -173,4 +204,23 @@ pub(super) fn has_outlived_primary(replica: NodeId, last_seen_at: u64, cx: &Cont
     let was_just_linked = cx.detector.linked_at(replica) + OVERDUE_MS >= last_seen_at;
     let has_reported_later = cx.detector.reported_at(replica) >= last_seen_at + OVERDUE_MS;
     (is_unlinked && was_just_linked) || has_reported_later
+}
+
+/// Returns whether a replica that still runs may have more writes than it has reported. WAIT confirms nothing once the
+/// primary is fenced, so any later report covers the confirmed writes.
+pub(in crate::failover) fn awaits_final_report(
+    id: ShardId,
+    fenced_at: u64,
+    cx: &Context<'_>,
+) -> bool {
+    let is_final = |node: NodeId| {
+        node == cx.local.id()
+            || cx.detector.suspects_node(node)
+            || cx.detector.reported_at(node) > fenced_at
+            || cx.fresh_report(node).is_some_and(|data| !data.is_linked)
+    };
+    let has_choice = cx.local.replicas(id).count() > 1;
+    has_choice
+        && cx.now < fenced_at + cx.local.settings().node_timeout_ms
+        && !cx.local.replicas(id).all(is_final)
 }

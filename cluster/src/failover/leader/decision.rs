@@ -15,9 +15,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Leader;
-use super::candidate::has_outlived_primary;
+use super::candidate::{awaits_final_report, has_outlived_primary};
 use super::process_exit::is_stream_in_flight;
-use super::region_delay::waits_for_region;
 use crate::failover::voter::ATTEMPT_MS;
 use crate::failover::waiting::is_overdue;
 use crate::failover::{Context, Fence, Fenced, LocalView, Message, RETRY_MS, Stage, Voter};
@@ -36,8 +35,8 @@ pub(super) struct FailedShard {
     started_at: u64,
     requested_at: u64,
     fenced: BTreeSet<NodeId>,
-    /// Whether [`Stage::Fenced`] has been logged.
-    is_logged: bool,
+    /// When a quorum first fenced the primary, in this attempt or an earlier one.
+    fenced_at: Option<u64>,
     /// The latest contact with the primary among the voters in `fenced`.
     last_seen_at: u64,
     proposed_at: Option<u64>,
@@ -160,7 +159,8 @@ impl Leader {
             return;
         }
         let (started_at, fence) = (failover.started_at, failover.fence);
-        let was_logged = std::mem::replace(&mut failover.is_logged, true);
+        let was_logged = failover.fenced_at.is_some();
+        let fenced_at = *failover.fenced_at.get_or_insert(now);
         let reason = self.failover_reason(id, shard, cx);
         if !was_logged {
             cx.local.log_step(Stage::Fenced, id, primary, reason);
@@ -168,7 +168,9 @@ impl Leader {
         let has_failed = cx.detector.verdict(primary) == Verdict::Failed;
         let last_seen_at = self.last_seen_at(id, primary, cx).min(started_at);
         let is_in_flight = has_failed && is_stream_in_flight(id, last_seen_at, cx);
-        if !cx.are_voters_settled || is_in_flight {
+        let lacks_report =
+            shard.ack_mode == AckMode::Async && awaits_final_report(id, fenced_at, cx);
+        if !cx.are_voters_settled || is_in_flight || lacks_report {
             return;
         }
         let Some(candidate) = self.candidate(id, primary, cx) else {
@@ -180,7 +182,7 @@ impl Leader {
             return;
         }
         // After a partial cut, another voter can have heard from the primary much later than this leader.
-        if waits_for_region(primary, candidate, last_seen_at, cx) {
+        if self.is_delayed(id, candidate, last_seen_at, cx) {
             return;
         }
         assert!(
@@ -209,13 +211,13 @@ impl Leader {
             attempt: cx.local.seq_no(self.attempts),
         };
         let before = self.failovers.get(&id);
-        let is_logged = before.is_some_and(|before| before.is_logged);
+        let fenced_at = before.and_then(|before| before.fenced_at);
         let failover = FailedShard {
             fence,
             started_at: now,
             requested_at: 0,
             fenced: BTreeSet::new(),
-            is_logged,
+            fenced_at,
             last_seen_at: 0,
             proposed_at: None,
         };

@@ -1,6 +1,6 @@
 //! The Raft leader: it replaces failed primaries and dead members, and moves the cluster toward its declared layout.
 
-mod candidate;
+pub(super) mod candidate;
 mod decision;
 mod leadership;
 mod orphans;

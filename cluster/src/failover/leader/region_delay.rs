@@ -1,32 +1,16 @@
 //! When the Raft leader may promote a replica in a deployment with regions.
 //!
-//! A *neighbour* is a node in the primary's region. It replaces the primary at once. A replica elsewhere waits for
-//! `cluster-region-failover-delay`, because a short cut must not move a primary away from its applications. These rules
-//! only postpone a promotion, so safety does not depend on them.
+//! A *neighbour* is a node in the primary's region. If one can replace the primary, the failover happens at once. Otherwise
+//! it waits for `cluster-region-failover-delay`, because a short cut must not move a primary away from its applications.
+//! These rules only postpone a promotion, so safety does not depend on them.
 
-use crate::failover::{Context, DataState, LEASE_MS};
+use crate::failover::{Context, LEASE_MS};
 use crate::id::NodeId;
 use crate::planted::Bug;
-use crate::topology::{AckMode, Shard};
 use crate::view::Verdict;
 
 /// After a cut, the links to the nodes of one region return within this time of each other.
 const RECONNECT_MS: u64 = 3000;
-
-/// Returns whether to promote this neighbour although `best`, in another region, ranks higher.
-pub(super) fn is_preferred_neighbour(
-    shard: &Shard,
-    (node, data): (NodeId, DataState),
-    best: DataState,
-    cx: &Context<'_>,
-) -> bool {
-    // A neighbour that has kept running only seems to be behind, because reports are not simultaneous. One that has
-    // restarted can really lack writes that the other region has.
-    let is_current = shard.ack_mode == AckMode::Durable
-        || cx.standing_of(node).gap.is_none()
-        || data.position >= best.position;
-    cx.local.are_neighbours(shard.primary, node) && data.is_complete && is_current
-}
 
 /// Returns whether the promotion of `successor` must wait. `last_seen_at` is the last known contact with `primary`.
 pub(super) fn waits_for_region(

@@ -137,11 +137,23 @@ impl Health {
     fn healthy_successor(&self, cx: &Context<'_>) -> Option<NodeId> {
         let id = cx.local.shard_with_data(cx.local.id())?;
         let shard = cx.local.shard(id)?;
-        let eligible = cx.local.replicas(id).filter_map(|node| {
-            let data = cx.fresh_report(node)?;
+        let reports = || {
+            cx.local
+                .replicas(id)
+                .filter_map(|node| Some((node, cx.fresh_report(node)?)))
+        };
+        // In async mode, WAIT may have confirmed writes that only a remote or an impaired replica has.
+        let promotable = reports().filter(|&(node, data)| may_succeed(shard, node, data));
+        let needed_offset = match shard.ack_mode {
+            AckMode::Async => promotable.map(|(_, data)| data.position.offset).max()?,
+            AckMode::Durable => 0,
+        };
+        let eligible = reports().filter_map(|(node, data)| {
             let was_linked = shard.ack_mode == AckMode::Durable
                 || cx.now <= cx.detector.linked_at(node) + self.impaired_ms + STALE_MS;
-            let is_eligible = may_succeed(shard, node, data) && was_linked;
+            let is_eligible = may_succeed(shard, node, data)
+                && was_linked
+                && data.position.offset >= needed_offset;
             (is_eligible && cx.status_of(node).impairment.is_none()).then_some((
                 cx.local.remoteness(cx.local.id(), node),
                 std::cmp::Reverse(data.position.offset),

@@ -4,6 +4,7 @@ use super::super::*;
 use super::healthy_cluster;
 use super::plan::{node, shard};
 use super::world::World;
+use crate::location::Location;
 
 /// A replica that has synced with the current primary.
 fn data(offset: u64) -> DataState {
@@ -26,7 +27,10 @@ fn candidate_of(world: &mut World, number: usize) -> Option<NodeId> {
 
 /// Returns the replica that the Raft leader picks, given these three reports.
 fn chosen(reports: [DataState; 3]) -> Option<usize> {
-    let mut world = healthy_cluster(&[4], 1);
+    chosen_in(healthy_cluster(&[4], 1), reports)
+}
+
+fn chosen_in(mut world: World, reports: [DataState; 3]) -> Option<usize> {
     for (number, data) in (1..).zip(reports) {
         let seq = SeqNo {
             incarnation: 9,
@@ -58,6 +62,37 @@ fn ranks_by_offset_then_priority_then_id() {
     };
     assert_eq!(chosen([data(7), data(7), preferred]), Some(3));
     assert_eq!(chosen([data(8), data(7), preferred]), Some(1));
+}
+
+#[test]
+fn a_neighbour_is_preferred_only_if_it_lacks_no_write() {
+    let across_regions = |reports| {
+        let mut world = healthy_cluster(&[4], 1);
+        for (number, region) in ["a", "b", "b", "a", "c"].into_iter().enumerate() {
+            let location = Location {
+                region: region.to_owned(),
+                zone: String::new(),
+            };
+            world.deliver(4, Event::Location(node(number), location));
+        }
+        chosen_in(world, reports)
+    };
+    assert_eq!(across_regions([data(7), data(7), data(7)]), Some(3));
+    assert_eq!(across_regions([data(7), data(8), data(7)]), Some(2));
+}
+
+#[test]
+fn a_failover_waits_for_the_report_of_a_replica_that_still_runs() {
+    let mut world = healthy_cluster(&[3], 1);
+    let fenced_at = world.hosts[3].now(world.now).ms;
+    let is_waiting = |world: &mut World| {
+        let host = &mut world.hosts[3];
+        let now = host.now(world.now).ms;
+        leader::candidate::awaits_final_report(shard(0), fenced_at, &context!(host.failover, now))
+    };
+    assert!(is_waiting(&mut world));
+    world.run(world.now + 400);
+    assert!(!is_waiting(&mut world));
 }
 
 #[test]

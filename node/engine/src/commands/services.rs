@@ -113,6 +113,10 @@ impl<'a> Services<'a> {
         configured_users::update(self.0, change);
     }
 
+    pub(crate) fn uptime_ms(self) -> u64 {
+        self.0.uptime_ms()
+    }
+
     pub(crate) fn rehearsals(self) -> &'a Rehearsals {
         &self.0.rehearsals
     }

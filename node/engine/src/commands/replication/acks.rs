@@ -2,6 +2,8 @@
 //! COMMITAOF waits for the writes of all connections.
 
 use almandine_catalog::{Args, CommandError};
+use almandine_cluster::topology::AckMode;
+use almandine_journal::replication::KeyCountStatus;
 use almandine_protocol::Reply;
 
 use crate::commands::blocking::deadline_after;
@@ -106,6 +108,48 @@ fn deadline(args: Args<'_>, i: usize, now_ms: i64) -> Result<Deadline, CommandEr
     deadline_after(millis, now_ms)
 }
 
+/// Counts the replicas that have reached `offset`. None counts while an automatic failover could still lose that write.
+fn count_confirmations(services: Services<'_>, offset: u64, on_disk: bool) -> usize {
+    let count = services.replication().count_acknowledged(offset, on_disk);
+    match count > 0 && may_be_lost(services, offset, on_disk) {
+        true => 0,
+        false => count,
+    }
+}
+
+fn may_be_lost(services: Services<'_>, offset: u64, on_disk: bool) -> bool {
+    let Some(cluster) = services.cluster() else {
+        return false;
+    };
+    let view = cluster.cluster_view();
+    let Some((id, shard)) = view.shard_id().zip(view.own_shard()) else {
+        return false;
+    };
+    let can_fail_over = view.voters.voters.len() > 2 && view.serves_keys();
+    if shard.ack_mode == AckMode::Durable || !can_fail_over {
+        return false;
+    }
+    // Without a lease, the Raft leader may already have chosen another replica.
+    if !cluster.may_act_as_primary(services.uptime_ms()) {
+        return true;
+    }
+    let detector = cluster.detector.get();
+    let replicas = view.topology.replicas(id).map(|(node, _)| node);
+    let successors = Vec::from_iter(replicas.filter(|&node| {
+        let declines = detector
+            .peers
+            .get(&node)
+            .is_some_and(|it| it.declines_promotion);
+        !declines && !shard.is_stale(node)
+    }));
+    let is_with_successor = services.replication().replicas().iter().any(|replica| {
+        replica.node.is_some_and(|node| successors.contains(&node))
+            && replica.key_count_status() != KeyCountStatus::Differing
+            && replica.has_reached(offset, on_disk)
+    });
+    !successors.is_empty() && !is_with_successor
+}
+
 impl Acknowledgements {
     pub const AOF_DISABLED: CommandError = CommandError::new(
         "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
@@ -119,7 +163,7 @@ impl Acknowledgements {
         let on_disk = self.fsync != Fsync::Nowhere;
         let is_synced = matches!(self.fsync, Fsync::Nowhere | Fsync::Replicas)
             || services.journal().is_synced(offset);
-        is_synced && services.replication().count_acknowledged(offset, on_disk) >= self.replicas
+        is_synced && count_confirmations(services, offset, on_disk) >= self.replicas
     }
 
     /// Writes the current acknowledgement counts.
@@ -134,9 +178,7 @@ impl Acknowledgements {
             }
             _ => {}
         }
-        let replicas = services
-            .replication()
-            .count_acknowledged(offset, self.fsync != Fsync::Nowhere);
+        let replicas = count_confirmations(services, offset, self.fsync != Fsync::Nowhere);
         if self.fsync != Fsync::Nowhere {
             reply.array(2);
             reply.integer(i64::from(services.journal().is_synced(offset)));

@@ -121,6 +121,24 @@ fn a_recurring_mismatch_is_paced_and_keeps_the_first_and_the_last_file() {
 }
 
 #[test]
+fn without_a_limit_no_quarantine_file_is_removed() {
+    let (group, _, replicas) = group(2, "");
+    let replica = replicas[0];
+    let (node, replid) = ("a".repeat(40), "b".repeat(40));
+    let dir = group.dir(replica).path("quarantine");
+    fs::create_dir(&dir).expect("a directory");
+    // Two sparse files, because even a limit spares the largest snapshot.
+    let earlier = [1, 2].map(|time| dir.join(format!("{node}-{replid}-0-9-{time}.rdb")));
+    for path in &earlier {
+        let file = fs::File::create(path).expect("a file");
+        file.set_len(2 << 30).expect("a sparse file");
+    }
+    group.write_on_replica(replica, &["SET x 1"]);
+    wait_for_mismatch(&group, replica, "healed");
+    assert_eq!(fs::read_dir(&dir).expect("a directory").count(), 3);
+}
+
+#[test]
 fn a_replica_that_cannot_quarantine_keeps_its_data_and_replicates() {
     let (mut group, primary, replicas) = group(2, "");
     group.allow_warning("Cannot quarantine");

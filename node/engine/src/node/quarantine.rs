@@ -22,14 +22,17 @@ impl Node {
         }
     }
 
-    /// Removes the oldest files of this format beyond `quarantine-max-bytes`.
+    /// Removes the oldest files of this format beyond `quarantine-max-bytes`, if that is set.
     ///
     /// # Errors
     /// Returns any I/O error.
     pub fn shrink_quarantine(&self, format: FileFormat) -> io::Result<()> {
+        let Some(max_bytes) = self.params().quarantine_max_bytes else {
+            return Ok(());
+        };
         let quarantine =
             Quarantine::default().keeping(self.replication.verification.first_quarantine());
-        for removed in quarantine.shrink(format, self.params().quarantine_max_bytes)? {
+        for removed in quarantine.shrink(format, max_bytes)? {
             warn!(
                 file = removed.name(),
                 bytes = removed.bytes,

@@ -74,7 +74,7 @@ pub(super) async fn quarantine_on_demand(transfers: Rc<Transfers>) {
 async fn quarantine(transfers: &Transfers, view: &ClusterView) -> io::Result<()> {
     let path = started_path(transfers);
     let started = spawn_blocking(move || read_started(&path)).await?;
-    let discards = view.must_be_empty() && transfers.node.params().quarantine_max_bytes == 0;
+    let discards = view.must_be_empty() && transfers.node.params().quarantine_max_bytes == Some(0);
     // `None` until the first key, so that no empty file is created.
     let (mut file, mut is_first) = (None::<PendingFile>, true);
     loop {

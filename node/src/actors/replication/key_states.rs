@@ -19,6 +19,8 @@ use crate::actors::shard::handle::LocalEngine;
 const STEP_BYTES: usize = 64 << 10;
 /// Each file of states may take this share of `quarantine-max-bytes`.
 const SHARE: u64 = 4;
+/// The size of a file of states if the quarantine has no limit.
+const STATES_MAX_BYTES: u64 = 256 << 20;
 
 pub(super) struct Capture {
     file: QuarantineFile,
@@ -104,7 +106,7 @@ impl Capture {
         let mut pending = run_blocking(|| Quarantine::default().create()).await?;
         let (mut cold, mut budget) = (
             ColdValues::default(),
-            node.params().quarantine_max_bytes / SHARE,
+            (node.params().quarantine_max_bytes).map_or(STATES_MAX_BYTES, |limit| limit / SHARE),
         );
         let mut keys = self.keys.iter().peekable();
         loop {

@@ -85,7 +85,7 @@ pub(super) async fn receive(
         is_empty: !link.shard.send(HasData).await?,
         uses_tier: node.tier.as_ref().is_some_and(|tier| tier.store.is_used()),
         is_healing: node.replication.verification.key_counts_differ()
-            && params.quarantine_max_bytes > 0,
+            && params.quarantine_max_bytes != Some(0),
     }));
     while let Some(step) = next {
         let result = match step {

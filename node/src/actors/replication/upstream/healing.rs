@@ -28,7 +28,7 @@ impl Space {
         let volume = Volume::measure(node).await?;
         let failed = self.last_attempt.get().filter(|_| self.was_full.take());
         if failed.is_some_and(|failed| !volume.has_more_space_than(failed))
-            && node.params().quarantine_max_bytes > 0
+            && node.params().quarantine_max_bytes != Some(0)
         {
             let reason = "the volume has no more free space than at the last attempt";
             return Err(io::Error::new(StorageFull, reason));
@@ -100,7 +100,7 @@ async fn save(link: &Link) -> Result<(), LinkError> {
         admitted.map_err(LinkError::Quarantine)?;
     }
     quarantine::preserve_dataset(link).await?;
-    if link.node.params().quarantine_max_bytes == 0 {
+    if link.node.params().quarantine_max_bytes == Some(0) {
         return Ok(());
     }
     let verification = &link.node.replication.verification;
@@ -114,13 +114,19 @@ async fn save(link: &Link) -> Result<(), LinkError> {
 }
 
 /// Frees space on a volume that a recurring mismatch would fill before `quarantine-max-bytes` is reached. Only whole
-/// datasets of the current history go, and only those between the first healing and this one.
+/// datasets of the current history go, and only those between the first healing and this one. Without that limit
+/// no file may go, so the healing fails before it takes the space that the node needs for its own files.
 async fn remove_repeats(node: &Node) -> io::Result<()> {
     let verification = &node.replication.verification;
     let Some(first) = verification.first_quarantine() else {
         return Ok(());
     };
     let mut shortfall = Volume::measure(node).await?.shortfall_for_healing();
+    if shortfall > 0 && node.params().quarantine_max_bytes.is_none() {
+        let reason = "the volume is too full for the file of a repeated mismatch; \
+            enlarge it, or review and drop files with `almandine quarantine`";
+        return Err(io::Error::new(StorageFull, reason));
+    }
     let history = node.journal.history();
     let files = run_blocking(|| Quarantine::default().list()).await?;
     let from_first = files.into_iter().skip_while(|file| file.name() != first);

@@ -164,7 +164,7 @@ fn save_commands(
 async fn save_snapshot(link: &Link, suffix: DivergentRange) -> Result<(), LinkError> {
     if !link.shard.send(HasData).await? {
         return Ok(());
-    } else if link.node.params().quarantine_max_bytes == 0 {
+    } else if link.node.params().quarantine_max_bytes == Some(0) {
         warn!("Discarding data that the primary may not have, because quarantine-max-bytes is 0");
         return Ok(());
     }

@@ -75,7 +75,7 @@ pub(super) fn run_faults(args: MigrationFaults) -> Result<ExitCode, Failure> {
 
 /// Upgrades a 3+3 cluster or a group of three under load from the previous release, rolls it back and upgrades it again
 ///
-/// While releases are mixed, primaries switch over and, in durable mode, are killed.
+/// While releases are mixed, primaries switch over and, with `--ack-mode durable`, are killed.
 #[derive(Args)]
 pub(super) struct Upgrade {
     old_binary: PathBuf,
@@ -87,9 +87,9 @@ pub(super) struct Upgrade {
     group: bool,
     #[arg(long, default_value_t = 64)]
     megabytes: usize,
-    /// `async` or `durable`
-    #[arg(long, default_value = "durable", value_parser = ack_mode)]
-    ack_mode: AckMode,
+    /// `async` or `durable`, with an AOF. Without it, the nodes have no settings, and must end up durable with an AOF
+    #[arg(long, value_parser = ack_mode)]
+    ack_mode: Option<AckMode>,
 }
 
 pub(super) fn run_upgrade(args: Upgrade) -> Result<ExitCode, Failure> {

@@ -26,7 +26,8 @@ pub struct Options {
     pub old_binary: PathBuf,
     /// A group has three nodes, and a cluster three primaries with a replica each.
     pub mode: ClusterMode,
-    pub ack_mode: AckMode,
+    /// The nodes get this mode and an AOF. With `None` they have no settings, so each release uses its own defaults.
+    pub ack_mode: Option<AckMode>,
     pub megabytes: usize,
     pub method: Method,
 }
@@ -73,9 +74,12 @@ pub fn run(options: &Options, log: fn(&str)) {
         "the previous release upgrades one node at a time, and an older one with --stop-all"
     );
     log(&format!(
-        "{method:?} upgrade: {mode:?} of {} nodes in {} mode",
+        "{method:?} upgrade: {mode:?} of {} nodes with {}",
         cluster.count(),
-        options.ack_mode.name()
+        (options.ack_mode).map_or("no settings".to_owned(), |it| format!(
+            "ack-mode {}",
+            it.name()
+        ))
     ));
     let dataset = Dataset::write(&cluster, "data", options.megabytes);
     let mut rollout = Rollout {
@@ -106,6 +110,7 @@ pub fn run(options: &Options, log: fn(&str)) {
         }
     }
     let (cluster, writers) = (rollout.cluster, rollout.writers);
+    expect_settings(&cluster, options.ack_mode.unwrap_or(AckMode::Durable));
     let tally = writers.finish(&cluster);
     log(&format!("during the restarts: {tally}"));
     if mode == ClusterMode::Cluster {
@@ -122,9 +127,13 @@ pub fn run(options: &Options, log: fn(&str)) {
 
 fn start(options: &Options) -> Cluster {
     let plan = Plan::new()
+        .own_defaults()
         .mode(options.mode)
-        .server(Server::AlmandineAt(options.old_binary.clone()))
-        .args(&["--appendonly", "yes", "--ack-mode", options.ack_mode.name()]);
+        .server(Server::AlmandineAt(options.old_binary.clone()));
+    let plan = match options.ack_mode {
+        Some(mode) => plan.args(&["--appendonly", "yes", "--ack-mode", mode.name()]),
+        None => plan,
+    };
     let cluster = match options.mode {
         ClusterMode::Cluster => plan.assign_shards(3, 1),
         ClusterMode::Group => {
@@ -135,6 +144,17 @@ fn start(options: &Options) -> Cluster {
     };
     settled_shards(&cluster, options.mode);
     cluster
+}
+
+/// Waits until every node has an AOF, and every primary is in this mode.
+fn expect_settings(cluster: &Cluster, mode: AckMode) {
+    let goal = format!("an AOF and ack-mode {}", mode.name());
+    let mode = format!("ack_mode:{}", mode.name());
+    cluster.wait_on_all(&goal, |number| {
+        let reply = cluster.call_ok(number, "INFO persistence replication");
+        let info = reply.text().unwrap_or_default();
+        info.contains("aof_enabled:1") && (info.contains(&mode) || info.contains("role:slave"))
+    });
 }
 
 /// Returns a node's greeting on the bus, because no command shows the cluster version that it supports.
@@ -273,9 +293,9 @@ impl Rollout<'_> {
         assert_eq!(failovers.len(), expected, "only {failovers:?} have run");
     }
 
-    /// In async mode, a kill may lose acknowledged writes in any release.
+    /// In async mode, a kill may lose acknowledged writes in any release. That mode is also the default of the old one.
     fn allows_kills(&self) -> bool {
-        self.options.ack_mode == AckMode::Durable
+        self.options.ack_mode == Some(AckMode::Durable)
     }
 
     /// Promotes and then kills each node of `shard` that is alone on its release, so that any successor has the other.

@@ -33,7 +33,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
 data:
   shards: "3"
-  replicas: "1"
+  replicas: "2"
 
 ---
 # Source: almandine/templates/services.yaml
@@ -86,10 +86,10 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "ed094b66fe5d6362222adeba9604ed788480408ff7e70eb7a4ecf49054a6ff90"
+    almandine/pod-checksum: "dc008e684c6fd6140f77ad0e034dabe23a6bbfd36fd61a39044b1992368b5f6d"
 spec:
   serviceName: almandine-cluster-nodes
-  replicas: 6
+  replicas: 9
   # Start all pods at once: after a full outage, no node becomes ready until there is a quorum.
   podManagementPolicy: Parallel
   selector:
@@ -124,8 +124,6 @@ spec:
           image: "almandine:0.11.0"
           imagePullPolicy: IfNotPresent
           args:
-            - --ack-mode
-            - durable
             - --appendonly
             - "yes"
             - --cluster-enabled

@@ -87,7 +87,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "84c1a20697097d6de8469987907b957f981b874669f15aa10bfce486cea621ea"
+    almandine/pod-checksum: "0e6332c5ff876379741958a852df21518255737a46943c5ef68d3f963f2eab33"
 spec:
   serviceName: almandine-nodes
   replicas: 3
@@ -125,8 +125,6 @@ spec:
           image: "almandine:0.11.0"
           imagePullPolicy: IfNotPresent
           args:
-            - --ack-mode
-            - durable
             - --appendonly
             - "yes"
             - --cluster-secret-accepted-file
@@ -145,8 +143,6 @@ spec:
             - "9121"
             - --masterauth-file
             - /auth/password
-            - --min-insync
-            - "2"
             - --replication-group
             - mymaster
             - --requirepass-accepted-file

@@ -6,7 +6,7 @@ start_nodes() {
   local file=$1 port
   shift
   printf '%s\n' 'cluster-seeds 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003' \
-    'ack-mode durable' 'appendonly yes' 'logfile log' 'pidfile pid' >>"$file"
+    'logfile log' 'pidfile pid' >>"$file"
   for port; do
     mkdir "$port"
     almandine "$file" --port "$port" --dir "$port" &

@@ -11,8 +11,9 @@ group:
 
 cluster:
   shards: 3
-  # Replicas per shard.
-  replicas: 1
+  # Replicas per shard. If unset, an upgrade keeps the number and a new release gets 2. Set it with `helm template` and
+  # Argo CD, which cannot see an existing release.
+  # replicas: 2
   # Empty nodes, which replace dead replicas and those in the wrong zone.
   spares: 0
   # The number of databases. It cannot be lowered.
@@ -29,7 +30,7 @@ image:
 imagePullSecrets: []
 
 # Server parameters, such as `maxmemory-policy: allkeys-lru`. A list gives a parameter several arguments. They override
-# the chart's defaults: appendonly yes, save "", ack-mode durable and, in a group, min-insync 2.
+# the chart's save "" and appendonly yes. `appendonly: false` makes a new release a cache.
 # Single databases get their settings with `database-maxmemory-policy: [1, noeviction]` and `database-maxmemory: [2, 1gb]`.
 config: {}
 

@@ -98,11 +98,14 @@ fn invalid_values_are_rejected() {
         ("shards=4", "shards"),
         ("group.replicas=1", "replicas"),
         ("group.replicas=5", "replicas"),
-        ("mode=cluster,cluster.shards=1", "at least three pods"),
-        ("mode=cluster,config.min-insync=3", "every write would fail"),
+        (
+            "mode=cluster,cluster.shards=1,cluster.replicas=1",
+            "at least three pods",
+        ),
+        ("mode=cluster,config.min-insync=4", "every write would fail"),
         (
             "mode=cluster,external.addresses[0].ipv4=203.0.113.1",
-            "each of the 6 pods",
+            "each of the 9 pods",
         ),
         ("backup.destination=/tmp", "destination"),
         (
@@ -189,7 +192,7 @@ fn scaling_restarts_no_pod() {
             .map(|owner| owner["spec"]["template"].clone())
             .collect()
     };
-    let larger = "group.replicas=4,cluster.shards=5,cluster.replicas=2";
+    let larger = "group.replicas=4,cluster.shards=5,cluster.replicas=3";
     for mode in ["group", "cluster"] {
         assert_eq!(
             templates(format!("mode={mode}")),
@@ -522,7 +525,7 @@ fn a_group_keeps_its_writes_through_restarts_and_scaling() {
 #[ignore = "needs root, Helm and HAProxy"]
 fn a_cluster_keeps_its_writes_through_restarts_and_scaling() {
     run_release(
-        "mode=cluster,cluster.shards=2,failureDomain=host",
+        "mode=cluster,cluster.shards=2,cluster.replicas=1,failureDomain=host",
         &[
             Step::Scale("cluster.shards=3"),
             Step::RollingUpdate,

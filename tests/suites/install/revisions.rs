@@ -72,6 +72,25 @@ fn api_server_accepts_the_chart_and_unsafe_upgrades_are_refused() {
 
 #[test]
 #[ignore = "needs Helm and Kubernetes"]
+fn an_installed_cluster_keeps_its_replicas_and_a_new_one_gets_two() {
+    let (chart, server) = (Chart::find(), ApiServer::start());
+    let pods_after = |release: &str, more: &str| {
+        let values = format!("--set=mode=cluster,auth.existingSecret=auth{more}");
+        let config = server.kubeconfig_flag();
+        let args = ["upgrade", "--install", "--no-hooks", release];
+        chart
+            .helm(&[&args[..], &[&config, &values]].concat())
+            .success();
+        let query = format!("get statefulset {release} -o jsonpath={{.spec.replicas}}");
+        server.kubectl(&query, "").success()
+    };
+    assert_eq!(pods_after("almandine-old", ",cluster.replicas=1"), "6");
+    assert_eq!(pods_after("almandine-old", ",image.tag=next"), "6");
+    assert_eq!(pods_after("almandine-new", ""), "9");
+}
+
+#[test]
+#[ignore = "needs Helm and Kubernetes"]
 fn no_revision_replaces_a_changed_password() {
     let (chart, server) = (Chart::find(), ApiServer::start());
     // These values have no Jobs, which could not run here.

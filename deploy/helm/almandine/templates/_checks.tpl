@@ -14,7 +14,7 @@
 {{- if and (eq .Values.mode "cluster") (lt $pods 3) -}}
   {{- fail "a cluster needs at least three pods to keep its quorum during a restart" -}}
 {{- end -}}
-{{- $copies := eq .Values.mode "cluster" | ternary (add1 .Values.cluster.replicas) $pods -}}
+{{- $copies := eq .Values.mode "cluster" | ternary (add1 (include "almandine.replicas" .)) $pods -}}
 {{- if gt (int (get .Values.config "min-insync")) (int $copies) -}}
   {{- fail "config.min-insync exceeds the number of nodes in a shard, so every write would fail" -}}
 {{- end -}}

@@ -19,9 +19,21 @@ labels: {app.kubernetes.io/name: {{ $name }}}
 {{- if and (ne .Values.mode "standalone") (.Values.endpoint).enabled }}true{{ end -}}
 {{- end -}}
 
+{{/* The replicas of each shard. Unless a value says otherwise, an installed cluster keeps its number. */}}
+{{- define "almandine.replicas" -}}
+{{- if ne .Values.mode "cluster" -}}
+{{- int .Values.group.replicas -}}
+{{- else if hasKey .Values.cluster "replicas" -}}
+{{- int .Values.cluster.replicas -}}
+{{- else -}}
+{{- $live := lookup "v1" "ConfigMap" .Release.Namespace (print (include "almandine.name" .) "-layout") -}}
+{{- dig "data" "replicas" "2" $live -}}
+{{- end -}}
+{{- end -}}
+
 {{- define "almandine.podCount" -}}
 {{- if eq .Values.mode "cluster" -}}
-{{- with .Values.cluster }}{{ add (mul .shards (add1 .replicas)) .spares }}{{ end -}}
+{{- with .Values.cluster }}{{ add (mul .shards (add1 (include "almandine.replicas" $))) .spares }}{{ end -}}
 {{- else if eq .Values.mode "group" -}}
 {{- add1 .Values.group.replicas -}}
 {{- else -}}

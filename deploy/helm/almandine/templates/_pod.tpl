@@ -1,8 +1,8 @@
 {{/* The server's parameters, before `config` is applied. */}}
 {{- define "almandine.parameters" -}}
-appendonly: true
-# The AOF holds all data, so RDB snapshots are disabled, including the one at shutdown.
+# The AOF holds all data, so RDB snapshots are disabled, including the one at shutdown. That alone would make a cache.
 save: ""
+appendonly: true
 http-port: 9121
 # The kubelet probes the pod's first address, which may be IPv6.
 http-bind: "* -::*"
@@ -17,13 +17,11 @@ cluster-secret-file: /auth/{{ .Values.auth.clusterSecretKey }}
 {{- if not (hasKey .Values.config "cluster-secret-accepted") }}
 cluster-secret-accepted-file: /auth/{{ .Values.auth.clusterSecretKey }}-accepted
 {{- end }}
-ack-mode: durable
 # The first three pods exist at every size.
 cluster-seeds: {{- include "almandine.addresses" (list . 3) | nindent 2 }}
 {{- end }}
 {{- if eq .Values.mode "group" }}
 replication-group: {{ quote .Values.group.name }}
-min-insync: 2
 sentinel-port: 26379
 {{- else if eq .Values.mode "cluster" }}
 cluster-enabled: true

@@ -60,7 +60,7 @@ spec:
             {{- end }}
             {{- if eq .Values.mode "cluster" }}
             - {name: ALMANDINE_CLUSTER_PRIMARIES, value: {{ quote .Values.cluster.shards }}}
-            - {name: ALMANDINE_CLUSTER_REPLICAS, value: {{ quote .Values.cluster.replicas }}}
+            - {name: ALMANDINE_CLUSTER_REPLICAS, value: {{ include "almandine.replicas" . | quote }}}
             {{- end }}
         {{- if and $mayHaveNodes (not (hasKey .Values.config "maxmemory")) (ne $maxmemory "0") }}
         - name: memory

@@ -63,7 +63,7 @@ spec:
 {{- if ne .Values.mode "standalone" -}}
 {{- $timeout := .Values.hooks.timeoutSeconds -}}
 {{- $pods := include "almandine.addresses" (list . (include "almandine.podCount" .)) | fromYamlArray -}}
-{{- $size := list (print "--replicas=" (get .Values .Values.mode).replicas) -}}
+{{- $size := list (print "--replicas=" (include "almandine.replicas" .)) -}}
 {{- if eq .Values.mode "cluster" }}{{ $size = append $size (print "--shards=" .Values.cluster.shards) }}{{ end -}}
 {{- $keep := concat (list (print "--timeout=" $timeout) "--keep") $pods -}}
 {{- $scale := concat (list "scale") $size $keep -}}

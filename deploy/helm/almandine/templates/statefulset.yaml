@@ -44,5 +44,5 @@ kind: ConfigMap
 metadata: {{- include "almandine.metadata" (list . "-layout") | nindent 2 }}
 data:
   shards: {{ eq .Values.mode "cluster" | ternary .Values.cluster.shards 1 | quote }}
-  replicas: {{ quote (get .Values .Values.mode).replicas }}
+  replicas: {{ include "almandine.replicas" . | quote }}
 {{- end }}

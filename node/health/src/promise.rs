@@ -25,6 +25,23 @@ pub enum Files {
     SyncedAof,
 }
 
+impl Promise {
+    /// Returns what holds for two nodes, either of which may be the primary.
+    pub(crate) fn weaker(self, other: Promise) -> Promise {
+        use Promise::{Async, Durable, Standalone, Witness};
+
+        match (self, other) {
+            (Witness, promise) | (promise, Witness) => promise,
+            (Durable(one), Durable(other)) => Durable(one.min(other)),
+            (Standalone(one), Standalone(other)) => Standalone(one.min(other)),
+            (
+                Async(one) | Durable(one) | Standalone(one),
+                Async(other) | Durable(other) | Standalone(other),
+            ) => Async(one.min(other)),
+        }
+    }
+}
+
 impl fmt::Display for Promise {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         use Files::{Aof, Nothing, Snapshots, SyncedAof};

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::{Copies, Facts, Mode, NodeFacts, Redundancy, State, count};
+use super::{Copies, Facts, Mode, NodeFacts, Promise, Redundancy, Role, State, count};
 use crate::defect::DefectKind;
 
 #[derive(Debug, Serialize)]
@@ -20,6 +20,9 @@ pub struct Tolerance {
     zone: Option<bool>,
     /// Whether a failover keeps all acknowledged writes.
     durable: bool,
+    /// The weakest promise of the nodes that have replied, if all of them state one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    promise: Option<Promise>,
 }
 
 impl Tolerance {
@@ -35,8 +38,21 @@ impl Tolerance {
             host: nodes > 0 && survives_any(redundancy, &hosts),
             zone: has_zones.then(|| nodes > 0 && survives_any(redundancy, &zones)),
             durable: redundancy.shards.iter().map(|it| it.is_durable).min() == Some(true),
+            promise: promise(facts),
         }
     }
+}
+
+fn promise(facts: &Facts) -> Option<Promise> {
+    // A standalone replica acknowledges nothing, and a spare has no keys.
+    let has_data = |it: &&NodeFacts| match it.role {
+        Role::Primary => true,
+        Role::Replica => facts.mode != Mode::Standalone,
+        Role::Spare | Role::Witness => false,
+    };
+    let nodes = facts.nodes.iter().filter(|it| it.error.is_none());
+    let promises = nodes.filter(has_data).map(|it| it.report.promise);
+    promises.reduce(|one, other| Some(one?.weaker(other?)))?
 }
 
 fn node_limit(facts: &Facts, redundancy: &Redundancy) -> (usize, String) {
@@ -96,6 +112,13 @@ fn survives_any<D: Ord>(redundancy: &Redundancy, domains: &[D]) -> bool {
 
 impl fmt::Display for Tolerance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.describe_failures(f)?;
+        self.promise.map_or(Ok(()), |it| write!(f, " {it}."))
+    }
+}
+
+impl Tolerance {
+    fn describe_failures(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.nodes == 0 {
             return write!(f, "No failure is tolerated: {}.", self.limit);
         }
@@ -108,11 +131,6 @@ impl fmt::Display for Tolerance {
             (false, None) => ", but not always of a whole host",
         };
         let nodes = count(self.nodes as u64, "node");
-        write!(f, "Survives the loss of any {nodes}{domains}. ")?;
-        f.write_str(if self.durable {
-            "Failover keeps acknowledged writes."
-        } else {
-            "Failover can lose the latest writes."
-        })
+        write!(f, "Survives the loss of any {nodes}{domains}.")
     }
 }

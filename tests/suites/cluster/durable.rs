@@ -64,7 +64,13 @@ fn writes_are_refused_while_too_few_are_in_sync() {
     assert_eq!(cluster.call(0, "SET k 1"), Value::ok());
     cluster.kill(1);
     wait_for_in_sync(&cluster, 1);
-    let refused = error("NOREPLICAS Not enough good replicas to write.");
+    let missing = cluster.port(1);
+    let refused = error(&format!(
+        "NOREPLICAS Not enough good replicas to write. Waiting for 127.0.0.1:{missing}."
+    ));
+    cluster.wait("the error to name the replica", |it| {
+        it.call(0, "SET k 2") == refused
+    });
     for line in ["SET k 2", "INCR k", "DEL k"] {
         assert_eq!(cluster.call(0, line), refused, "{line}");
     }

@@ -155,7 +155,7 @@ fn console_and_status_name_the_same_tolerated_failures() {
         });
     };
     wait_for_both(&group, "Survives the loss of any 1 node");
-    wait_for_both(&group, "Failover keeps acknowledged writes");
+    wait_for_both(&group, "survive a crash and a failover");
 
     let primary = with_role(&group, "master")[0];
     group.call_ok(primary, "CONFIG SET min-replicas-to-write 2");

@@ -17,6 +17,7 @@ use super::busy_keys::{
 use super::consistency::{ReadBarrier, check_read_barrier};
 use super::memory_checks::{check_database_memory, check_node_memory};
 use super::missing_data::{check_first_copy, check_missing_data};
+use super::missing_nodes::name_missing_nodes;
 use super::own_writes::Writer::{
     self, ActiveExpiry, DropIndex, Eviction, FailoverGetAck, GetAck, Indexes, LazyExpiry,
     Libraries, Migration, Ping, Scripts, SiteMarker, SiteSeal, UrgentTrim,
@@ -325,7 +326,9 @@ impl Request<'_> {
             }
             let request = &mut Request { ..self };
             while bits != 0 {
-                (TABLE[bits.trailing_zeros() as usize].check)(request)?;
+                if let Err(refusal) = (TABLE[bits.trailing_zeros() as usize].check)(request) {
+                    return Err(name_missing_nodes(refusal, &request.engine.core));
+                }
                 bits &= bits - 1;
             }
         }

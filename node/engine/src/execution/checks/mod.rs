@@ -7,6 +7,7 @@ pub(super) mod consistency;
 pub(super) mod cross_protocol;
 pub(super) mod memory_checks;
 pub(super) mod missing_data;
+mod missing_nodes;
 pub(super) mod own_writes;
 pub(super) mod recent_writes;
 pub(super) mod request_flags;

@@ -63,6 +63,7 @@ pub(crate) fn view() -> ClusterView {
         incarnation: 1,
         in_sync: BTreeSet::new(),
         in_sync_count: None,
+        min_insync: 1,
         voters: Voters {
             generation: Generation {
                 counter: 1,

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use actix::{AsyncContext, Context, Handler};
 use almandine_cluster::id::{ClusterId, ShardId};
-use almandine_engine::clients::pause::Purpose;
+use almandine_engine::clients::pause::{PauseScope, Purpose};
 use almandine_engine::execution::Engine;
 use almandine_engine::execution::replication::replica_stream::Refill;
 use almandine_engine::node::role::RoleMessage;
-use almandine_resources::moment::Moment;
+use almandine_resources::moment::{Moment, steady_ms};
 
 use super::ShardActor;
 use super::handle::LocalEngine;
@@ -19,6 +19,10 @@ use super::messages::{
     NotifyClients, PauseWrites, Preserved, ReplicaError, ResumeWrites, WritesPaused,
 };
 use crate::actors::pubsub::messages::Published;
+
+/// How long requests wait for a restarted primary to serve again. It must first find out which replicas are down, which
+/// takes two seconds by default.
+const RESUMPTION_MS: i64 = 2800;
 
 /// Exists while a replica or a standby's primary loads a complete snapshot in place of its data. Role changes wait,
 /// because one would leave the node empty, and the snapshot's source may be gone for good.
@@ -283,7 +287,15 @@ impl Handler<EndStartup> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, _: EndStartup, _: &mut Context<Self>) {
-        self.node.pause.end(Purpose::Startup);
+        let (node, now_ms) = (&self.node, steady_ms());
+        let restarted = node.cluster.as_ref().filter(|cluster| !cluster.is_new);
+        let view = restarted.map(|cluster| cluster.cluster_view());
+        let is_primary = view.is_some_and(|view| view.topology.is_primary(view.myself));
+        if is_primary && node.replication.is_replica() {
+            let until_ms = now_ms + RESUMPTION_MS;
+            (node.pause).start(Purpose::Promotion, until_ms, PauseScope::Writers, now_ms);
+        }
+        node.pause.end(Purpose::Startup);
     }
 }
 

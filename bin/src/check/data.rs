@@ -183,7 +183,11 @@ fn params_for(kind: Kind, path: &Path) -> Result<Params, String> {
             // A single-file AOF is read only if the AOF directory has no manifest, and a file contains none.
             params.appenddirname = name(path)?;
         }
-        _ => params.dbfilename = name(path)?,
+        _ => {
+            params.dbfilename = name(path)?;
+            // An AOF next to the snapshot could be the newer of the two.
+            params.appendfilename.clear();
+        }
     }
     Ok(params)
 }

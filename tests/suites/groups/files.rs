@@ -231,3 +231,64 @@ fn a_primary_that_drops_a_corrupt_tail_gives_way_to_a_replica_with_those_writes(
     assert_eq!(wait_until_healthy(&group), replica);
     group.wait_for_reply(primary, "GET damaged", &Value::bulk("v"));
 }
+
+#[test]
+fn a_damaged_primary_waits_for_a_complete_copy_and_then_resyncs() {
+    let (mut group, primary) = group(3, &DURABLE);
+    group.allow_warning("The data files are damaged");
+    group.wait_for_reply(primary, "SET balance 1000", &Value::ok());
+    let replicas = [1, 2].map(|step| group.node((primary + step) % 3).pid());
+    let signal = |signal| {
+        for pid in replicas {
+            sys::signal(pid, signal).expect("the replica runs");
+        }
+    };
+    signal(libc::SIGSTOP);
+    let log = group.dir(primary).path("log");
+    group.kill(primary);
+    let dir = group.dir(primary).path("appendonlydir");
+    let files = || {
+        fs::read_dir(&dir)
+            .expect("an AOF")
+            .map(|it| it.expect("a file").path())
+    };
+    for path in files() {
+        let text = String::from_utf8(fs::read(&path).expect("a file")).unwrap_or_default();
+        if text.contains("balance") {
+            fs::write(path, text.replace("\r\n1000\r\n", "\r\n9000\r\n")).expect("a file");
+        }
+    }
+    let is_set_aside = || files().any(|path| path.join("appendonly.aof.manifest").exists());
+    let is_waiting = || {
+        fs::read_to_string(&log).is_ok_and(|it| it.contains("waiting for a member of the shard"))
+    };
+    // The restart returns only after loading, which needs the replicas.
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let has_waited = wait_until(TIMEOUT, is_waiting) && !is_set_aside();
+            signal(libc::SIGCONT);
+            assert!(has_waited);
+        });
+        group.restart(primary).expect("the node starts");
+    });
+    assert_ne!(wait_until_healthy(&group), primary);
+    group.wait_for_reply(primary, "GET balance", &Value::bulk("1000"));
+    assert!(is_set_aside());
+}
+
+#[test]
+fn a_member_records_its_fsyncs_only_while_it_makes_them() {
+    let (group, primary) = group(3, &[&DURABLE[..], &["--appendfsync", "always"]].concat());
+    let record = group
+        .dir(primary)
+        .path("appendonlydir/appendonly.aof.synced");
+    for (weaker, stronger) in [
+        ("appendfsync no", "appendfsync always"),
+        ("appendonly no", "appendonly yes"),
+    ] {
+        group.wait("the record", |_| record.exists());
+        group.call_ok(primary, &format!("CONFIG SET {weaker}"));
+        group.wait("the removal of the record", |_| !record.exists());
+        group.call_ok(primary, &format!("CONFIG SET {stronger}"));
+    }
+}

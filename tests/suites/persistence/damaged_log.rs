@@ -172,3 +172,61 @@ fn trailing_zeros_are_truncated() {
         last.extend([0; 5000]);
     });
 }
+
+/// Has a node write `k0` and then a long `k1`, and returns the bytes of its incremental file.
+fn written_by_a_node(dir: &Directory, stops_cleanly: bool) -> (PathBuf, Vec<u8>) {
+    let node = ServerBuilder::new(Server::Almandine).args(["--appendonly", "yes"]);
+    let mut node = node.dir(dir).run().expect("the node starts");
+    let mut client = node.client();
+    for request in [["SET", "k0", "v"], ["SET", "k1", &"v".repeat(2000)]] {
+        assert_eq!(client.call(&request).expect("a reply"), Value::ok());
+    }
+    if stops_cleanly {
+        assert!(client.line("SHUTDOWN NOSAVE").is_err() && node.wait_for_exit().is_some());
+    }
+    drop(node);
+    let path = file(dir, "appendonly.aof.1.incr.aof");
+    let bytes = fs::read(&path).expect("the file is readable");
+    (path, bytes)
+}
+
+#[track_caller]
+fn assert_checksum_refused(dir: &Directory) {
+    let Err(StartError::Exited { log, .. }) = start(dir) else {
+        panic!("the node has started");
+    };
+    assert!(log.contains("do not match their checksum"), "{log}");
+}
+
+#[test]
+fn a_flipped_bit_in_the_last_write_stops_the_start() {
+    let dir = Directory::new();
+    let (path, mut bytes) = written_by_a_node(&dir, false);
+    bytes[1000] ^= 8;
+    fs::write(path, bytes).expect("the file is written");
+    assert_checksum_refused(&dir);
+}
+
+#[test]
+fn a_blank_sector_in_the_last_write_is_torn_only_after_a_crash() {
+    for stops_cleanly in [true, false] {
+        let dir = Directory::new();
+        let (path, mut bytes) = written_by_a_node(&dir, stops_cleanly);
+        bytes[512..1024].fill(0);
+        fs::write(path, bytes).expect("the file is written");
+        match stops_cleanly {
+            true => assert_checksum_refused(&dir),
+            false => assert_eq!(start(&dir).expect("the node starts").0, 1),
+        }
+    }
+}
+
+#[test]
+fn commands_that_another_server_has_appended_are_loaded() {
+    let dir = Directory::new();
+    let (path, bytes) = written_by_a_node(&dir, false);
+    fs::write(path, [bytes, sets(2..5)].concat()).expect("the file is written");
+    for _ in 0..2 {
+        assert_eq!(start(&dir).expect("the node starts").0, 5);
+    }
+}

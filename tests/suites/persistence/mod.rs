@@ -5,6 +5,7 @@
 //!   quotas.rs         a member on btrfs with a quota and compression
 //!   sync_errors.rs    fsync failures, injected with strace
 //!   foreign_files.rs  files of other servers load with identical values, or the node names the key and changes no file
+//!   newest_files.rs   a node loads the newer of its snapshot and its AOF, or refuses to choose
 //!   golden.rs         the data directories of earlier releases
 //! ```
 //!
@@ -18,6 +19,7 @@ mod damaged_log;
 mod disk_full;
 mod foreign_files;
 mod golden;
+mod newest_files;
 mod quotas;
 mod rdb;
 mod routine_operations;

@@ -93,7 +93,10 @@ fn wait_for_file(primary: &ServerProcess, replica: &ServerProcess) {
             at.map(|at| words[at + 1])
         };
         let number = |name| value(name).map_or(0, |text| text.parse::<u64>().expect("a number"));
-        let length = fs::metadata(dir.join(value("file")?)).ok()?.len();
+        let bytes = fs::read(dir.join(value("file")?)).ok()?;
+        let lines = bytes.split_inclusive(|byte| *byte == b'\n');
+        let requests = lines.filter(|line| !line.starts_with(b"#CRC:"));
+        let length: u64 = requests.map(|line| line.len() as u64).sum();
         // `preamble` counts the bytes at the start of the file that are not part of the replication stream.
         (number("startoffset") + length - number("preamble") == offset).then_some(())
     });

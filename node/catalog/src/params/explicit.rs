@@ -31,6 +31,11 @@ impl Params {
         self.explicit.contains("ack-mode")
     }
 
+    /// Whether `appendonly` has been set.
+    pub fn has_explicit_aof(&self) -> bool {
+        self.explicit.contains("appendonly")
+    }
+
     /// Sets `appendonly`, so that no default replaces the value.
     pub fn choose_aof(&mut self, is_on: bool) {
         self.appendonly = is_on;

@@ -106,6 +106,8 @@ pub enum PersistenceRequest {
     Reload { client: u64 },
     /// The parameters have changed.
     Reconfigure,
+    /// DEBUG RELOAD has replaced the snapshot file.
+    NoteSnapshot,
     /// Fsync the AOF now, whatever `appendfsync` says.
     Fsync,
     /// [A snapshot is required](super::persistence::State::require_snapshot): start it without waiting for the next check.

@@ -1,6 +1,7 @@
 //! Serves the replication stream from the AOF to readers (replica links) that have fallen out of the backlog, so that
 //! the backlog need not retain data in memory for them.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::path::PathBuf;
@@ -8,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use almandine_platform::fs::read_exact_at;
+use almandine_storage::formats::aof::Place;
 use almandine_storage::formats::disk::spare;
 use parking_lot::Mutex;
 
@@ -21,13 +23,20 @@ pub struct AofSegment {
     pub start: u64,
     /// Number of leading bytes that are not part of the stream.
     pub preamble: u64,
+    /// Whether the file has annotations, which are not part of the stream either.
+    pub has_checksums: bool,
 }
+
+/// The distance in bytes between the known places of a file. It bounds the search for an offset.
+pub const PLACE_INTERVAL: u64 = 1 << 20;
 
 /// An open incremental file. It stays readable after a rewrite unlinks it.
 #[derive(Debug)]
 struct OpenSegment {
     segment: AofSegment,
     file: File,
+    /// Known places in a file with checksums, by their plain position.
+    places: Mutex<BTreeMap<u64, Place>>,
 }
 
 /// The contiguous incremental files up to the active one, oldest first.
@@ -45,6 +54,8 @@ pub(super) struct Files {
 pub struct FileCursor {
     open_segments: Vec<Arc<OpenSegment>>,
     restarts: u64,
+    /// Where the last read of the first file ended.
+    place: Option<Place>,
 }
 
 impl OpenSegment {
@@ -52,9 +63,60 @@ impl OpenSegment {
         self.segment.start
     }
 
-    fn end(&self) -> io::Result<u64> {
+    /// Whether the stream continues at `offset` after this file. The writer and the loader ensure that for checksummed files.
+    fn ends_at(&self, offset: u64) -> io::Result<bool> {
         let length = self.file.metadata()?.len();
-        Ok(self.start() + length.saturating_sub(self.segment.preamble))
+        let end = self.start() + length.saturating_sub(self.segment.preamble);
+        Ok(self.segment.has_checksums || end == offset)
+    }
+
+    fn advance(&self, place: &mut Place, end: u64, sink: impl FnMut(&[u8])) -> io::Result<()> {
+        place.advance_to(end, |into, at| read_exact_at(&self.file, into, at), sink)
+    }
+
+    /// Finds the place of a plain position in a file with checksums.
+    fn find(&self, position: u64) -> io::Result<Place> {
+        let known = self
+            .places
+            .lock()
+            .range(..=position)
+            .next_back()
+            .map(|(_, it)| *it);
+        let mut place = known.unwrap_or_default();
+        while position - place.plain_position() > PLACE_INTERVAL {
+            let next = place.plain_position() + PLACE_INTERVAL;
+            self.advance(&mut place, next, |_| {})?;
+            self.places.lock().insert(next, place);
+        }
+        self.advance(&mut place, position, |_| {})?;
+        Ok(place)
+    }
+
+    /// Appends `count` bytes of the stream from `offset`. `last` is where the previous read has ended.
+    fn read(
+        &self,
+        offset: u64,
+        count: usize,
+        last: &mut Option<Place>,
+        into: &mut Vec<u8>,
+    ) -> io::Result<()> {
+        let position = self.position(offset);
+        if !self.segment.has_checksums {
+            let from = into.len();
+            into.resize(from + count, 0);
+            return read_exact_at(&self.file, &mut into[from..], position);
+        }
+        if count == 0 {
+            // `offset` may lie beyond the end of the file.
+            return Ok(());
+        }
+        let known = last.take().filter(|it| it.plain_position() == position);
+        let mut place = known.map_or_else(|| self.find(position), Ok)?;
+        self.advance(&mut place, position + count as u64, |it| {
+            into.extend_from_slice(it)
+        })?;
+        *last = Some(place);
+        Ok(())
     }
 
     /// Returns the database that the file starts in: the argument of its preamble's SELECT, or 0.
@@ -66,7 +128,7 @@ impl OpenSegment {
         argument.map_or(Some(0), |db| db.parse().ok())
     }
 
-    /// Converts a stream offset, at or after `start`, to a file position.
+    /// Converts a stream offset, at or after `start`, to a file position that counts no annotations.
     fn position(&self, offset: u64) -> u64 {
         offset - self.start() + self.segment.preamble
     }
@@ -111,6 +173,7 @@ impl Files {
         covers_offset.then_some(FileCursor {
             open_segments,
             restarts,
+            place: None,
         })
     }
 }
@@ -134,10 +197,11 @@ impl Journal {
                     // `spare::open` falls back on a reserved file descriptor if the process has run out.
                     file: spare::open(|| File::open(&segment.path))?,
                     segment,
+                    places: Mutex::default(),
                 }),
             };
             if let Some(last) = found.last()
-                && last.end()? != open_segment.start()
+                && !last.ends_at(open_segment.start())?
             {
                 found.clear();
             }
@@ -152,6 +216,13 @@ impl Journal {
         self.files.retired.store(retired.len(), Ordering::Relaxed);
         *list = [retired, &found].concat();
         Ok(())
+    }
+
+    /// Records a place in the active file, so that readers need not search it from its start.
+    pub fn add_place(&self, place: Place) {
+        if let Some(active) = self.files.list.lock().last() {
+            active.places.lock().insert(place.plain_position(), place);
+        }
     }
 
     /// Frees the disk space of the incremental files that a rewrite has unlinked.
@@ -246,18 +317,16 @@ impl FileCursor {
             .get(next)
             .map_or(written, |next| next.start());
         // Drop the files that have been fully read.
-        self.open_segments.drain(..next.saturating_sub(1));
+        if next > 1 {
+            self.open_segments.drain(..next - 1);
+            self.place = None;
+        }
         let open_segment = self.open_segments.first();
         let open_segment = open_segment.filter(|open_segment| open_segment.start() <= offset);
         let open_segment = open_segment.ok_or(io::ErrorKind::NotFound)?;
         let count = usize::try_from(end.saturating_sub(offset)).unwrap_or(usize::MAX);
         let from = into.len();
-        into.resize(from + count.min(max), 0);
-        let read = read_exact_at(
-            &open_segment.file,
-            &mut into[from..],
-            open_segment.position(offset),
-        );
+        let read = open_segment.read(offset, count.min(max), &mut self.place, into);
         if read.is_err() {
             into.truncate(from);
         }
@@ -311,6 +380,7 @@ mod tests {
                 path,
                 start,
                 preamble: PREAMBLE.len() as u64,
+                has_checksums: false,
             }
         }
     }
@@ -376,6 +446,28 @@ mod tests {
             journal.resume_from_files(Id::new(2), 5).is_none(),
             "unknown replication ID"
         );
+    }
+
+    #[test]
+    fn readers_get_no_annotations() {
+        let dir = TempDir::new("annotations");
+        let journal = journal(&dir);
+        let annotated = |start, bytes| AofSegment {
+            has_checksums: true,
+            ..dir.file(start, bytes)
+        };
+        let segments = vec![
+            annotated(2, b"2\n#a\r\n45\n#b\r\n"),
+            annotated(7, b"\n#c\r\n89ab"),
+        ];
+        journal.set_files(segments).expect("open AOF segments");
+        for offset in 2..=12 {
+            let file_cursor = journal
+                .switch_to_files(9, offset)
+                .expect("files cover the offset");
+            let expected = &"012\n45\n\n89ab"[offset as usize..];
+            assert_eq!(read(&journal, file_cursor, offset), expected);
+        }
     }
 
     #[test]

@@ -188,7 +188,8 @@ impl RdbImport {
         Some((history.unwrap_or_else(|| History::new(id)), offset))
     }
 
-    fn apply_aux_field(&mut self, name: &[u8], value: &[u8]) {
+    /// Takes note of an auxiliary field that describes the file.
+    pub fn apply_aux_field(&mut self, name: &[u8], value: &[u8]) {
         let text = String::from_utf8_lossy(value);
         match name {
             b"redis-ver" => info!("Loading RDB produced by version {text}"),

@@ -136,6 +136,7 @@ impl Persistence {
         slots.copies.subtract(&slots.owned);
         manifest.increments.pop();
         manifest.history.clear();
+        manifest.snapshot = None;
         let params = self.node.params();
         let from = Path::new(&params.appenddirname);
         let increments = manifest.increments.iter();

@@ -47,7 +47,7 @@ impl Persistence {
 
     /// Returns whether an append would be a single `write(2)` with no competing disk I/O from this node.
     fn is_idle(&self) -> bool {
-        let is_busy = self.is_syncing
+        let is_busy = self.running_fsync.is_some()
             || self.machine.is_suspended()
             || self.disk_full_since.is_some()
             || self.is_short_of_space
@@ -57,7 +57,11 @@ impl Persistence {
         self.machine.files().is_some()
             && !is_busy
             && self.saved_id_changes == Some(self.node.journal.id_changes())
-            && self.node.params().durability() != AofDurability::Synced
+            && self
+                .node
+                .journal
+                .durability(self.node.params().durability())
+                != AofDurability::Synced
             && !self.node.journal.awaits_forced_fsync()
             && self.slow_at.is_none()
     }

@@ -16,8 +16,7 @@ pub(super) struct Lapse {
     first_later_snapshot: u64,
     /// The file that holds such a snapshot.
     later_snapshot: Option<PathBuf>,
-    /// The directory and name of the old AOF, once this process has closed it or started to replace it. An AOF that was
-    /// merely ignored stays valid: `appendonly no` may have been a mistake.
+    /// The directory and name of the old AOF, once this process has loaded it, closed it or started to replace it.
     given_up: Option<(PathBuf, String)>,
 }
 
@@ -59,7 +58,7 @@ impl Lapse {
         };
         if let Err(error) = Log::mark(&RealDisk, dir, name, coverage) {
             let cause = source_text(&error);
-            warn!(%error, cause, "Cannot mark the old AOF as outdated; a restart with appendonly yes would load it");
+            warn!(%error, cause, "Cannot mark the old AOF as outdated; a restart may load it");
         }
     }
 }

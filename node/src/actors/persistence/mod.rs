@@ -38,9 +38,12 @@ mod rewrite;
 mod saves;
 mod snapshot_file;
 mod space;
+mod stop;
 mod sync;
+pub(super) mod synced_record;
 mod write_behind;
 
+use std::fs::File;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -50,19 +53,20 @@ use almandine_cluster::bootstrap::BackupSlots;
 use almandine_engine::execution::loader::Recovered;
 use almandine_engine::node::persistence::AofStatus;
 use almandine_engine::node::{Node, PersistenceFailure};
-use almandine_journal::journal::AofChunk;
+use almandine_journal::journal::{AofChunk, PLACE_INTERVAL};
 use almandine_platform::process;
-use almandine_storage::formats::aof::{Log, LogError, Rewrite};
+use almandine_storage::formats::aof::{Log, LogError, Rewrite, Syncer};
 use almandine_storage::formats::disk::{Disk, RealDisk};
 use tracing::{error, info, warn};
 
 use self::aof_state::AofState;
 pub use self::direct::DirectWriter;
 use self::machine::{Effect, Machine};
-use self::messages::{FinalSaveDone, Finish, Synced, WritePending};
+use self::messages::{FinalSaveDone, Synced, WritePending};
 use self::snapshot_file::SnapshotFileActor;
 use self::space::Space;
 use self::sync::SyncActor;
+use self::synced_record::SyncedRecord;
 use super::exit_guard::{Child, ExitGuard};
 use super::shard::ShardActor;
 use crate::actors::reply_gate::ReplyGates;
@@ -106,7 +110,8 @@ struct Persistence {
     buffer_end: u64,
     /// When writes started to fail for lack of disk space.
     disk_full_since: Option<Instant>,
-    is_syncing: bool,
+    /// The fsync that `SyncActor` is running.
+    running_fsync: Option<Syncer<File>>,
     machine: Machine<Log<RealDisk>>,
     /// The actor that is waiting for the final snapshot at shutdown.
     final_save: Option<Recipient<FinalSaveDone>>,
@@ -133,6 +138,9 @@ struct Persistence {
     held_since: Option<Instant>,
     /// Bytes allocated before the dataset was loaded.
     empty_memory: usize,
+    synced_record: SyncedRecord,
+    /// Whether the next rotation ends the AOF.
+    is_stopping: bool,
 }
 
 impl PersistenceActor {
@@ -150,16 +158,17 @@ impl PersistenceActor {
         let (empty_memory, mut space) = (loaded.empty_memory, Space::default());
         space.record_loaded(loaded.snapshot_sizes, &node.params());
         leftovers::remove(&node);
+        let synced_record = SyncedRecord::after_loading(&node, loaded.owns_aof)?;
         let mut machine = Machine::new(open::initial_state(&node, loaded, is_complete)?);
         let saved_id_changes = match machine.files_mut() {
             Some(aof) => replace::save_initial_replication_ids(&node, aof)?,
             None => None,
         };
         if let Some(aof) = machine.files() {
+            node.journal.set_aof_enabled(true);
             if let Err(error) = replace::restore_backlog(&node, aof) {
                 warn!(%error, "Cannot restore the replication backlog from the AOF");
             }
-            node.journal.set_aof_enabled(true);
         } else if let Err(error) = backlog::restore(&node) {
             warn!(%error, "Cannot restore the replication backlog");
         }
@@ -170,7 +179,7 @@ impl PersistenceActor {
             buffer: Vec::new(),
             buffer_end: 0,
             disk_full_since: None,
-            is_syncing: false,
+            running_fsync: None,
             machine,
             final_save: None,
             rewrite: None,
@@ -187,6 +196,8 @@ impl PersistenceActor {
             is_short_of_space: false,
             held_since: None,
             empty_memory,
+            synced_record,
+            is_stopping: false,
         };
         state.publish_aof();
         Ok(PersistenceActor {
@@ -325,10 +336,12 @@ impl Persistence {
             self.buffer.clear();
             return true;
         };
-        let started = Instant::now();
-        let written = aof
-            .append(&self.buffer[..count])
-            .unwrap_or_else(|error| fatal(&error));
+        let (started, size) = (Instant::now(), aof.size());
+        let written = match count == self.buffer.len() {
+            true => aof.append(&self.buffer),
+            false => aof.append_part(&self.buffer[..count]),
+        };
+        let written = written.unwrap_or_else(|error| fatal(&error));
         let appended = written.as_ref().err().map(|full| full.appended);
         self.buffer.drain(..appended.unwrap_or(count));
         let offset = self.buffer_end - self.buffer.len() as u64;
@@ -338,13 +351,25 @@ impl Persistence {
             "the AOF ends at {:?} after the stream was written up to {offset}",
             aof.end_offset()
         );
-        let is_synced = self.node.params().durability() == AofDurability::Synced
-            || self.node.journal.awaits_forced_fsync();
-        if is_synced && let Err(error) = aof.sync() {
-            fatal(&error);
+        let journal = &self.node.journal;
+        if size / PLACE_INTERVAL != aof.size() / PLACE_INTERVAL
+            && let Some(place) = aof.end_place()
+        {
+            journal.add_place(place);
+        }
+        // After a power loss, a batch without its checksum may be removed as a whole, so no part of it is acknowledged.
+        if self.buffer.is_empty() {
+            let is_synced = journal.durability(self.node.params().durability())
+                == AofDurability::Synced
+                || journal.awaits_forced_fsync();
+            if is_synced && let Err(error) = aof.sync() {
+                let attempt = aof.syncer();
+                self.on_fsync_error(&attempt, &error);
+                return false;
+            }
+            self.advance(offset, is_synced);
         }
         self.record_append(started);
-        self.advance(offset, is_synced);
         if let Err(full) = written {
             self.on_disk_full(&full.error);
             return false;
@@ -419,6 +444,7 @@ impl PersistenceActor {
     fn tick(&mut self, ctx: &mut Context<Self>) {
         let mut me = self.state();
         me.update_coverage();
+        me.update_synced_record();
         me.check_space();
         me.publish_snapshot_size();
         me.run_due_jobs();
@@ -492,37 +518,24 @@ impl Handler<WritePending> for PersistenceActor {
 impl Persistence {
     /// Applies parameter changes, which may alter the fsync policy or enable or disable the AOF.
     fn reconfigure(&mut self) {
-        let params = self.node.params();
-        if params.durability() == AofDurability::Synced
-            && !self.machine.is_suspended()
-            && let Some(aof) = self.machine.files_mut()
-        {
-            aof.sync().unwrap_or_else(|error| fatal(&error));
-            let (written, _) = self.node.journal.aof_written_and_synced();
-            self.node.journal.advance(written, true);
+        if self.node.params().durability() == AofDurability::Synced {
+            self.sync_written();
         }
+        self.update_synced_record();
         self.run_due_jobs();
         self.gates.notify();
     }
-}
 
-impl Handler<Finish> for PersistenceActor {
-    type Result = ();
-
-    fn handle(&mut self, _: Finish, _: &mut Context<Self>) {
-        let me = &mut *self.state();
-        me.write_pending();
-        if let Some(aof) = me.machine.files_mut() {
-            info!("Calling fsync() on the AOF file.");
+    /// Fsyncs what has been written, unless the journal may already have another history than the files.
+    fn sync_written(&mut self) {
+        if !self.machine.is_suspended()
+            && let Some(aof) = self.machine.files_mut()
+            && aof.is_prepared()
+        {
             aof.sync().unwrap_or_else(|error| fatal(&error));
-        } else if let Err(error) = backlog::save(&me.node) {
-            warn!(%error, "Cannot save the replication backlog");
+            let (written, _) = self.node.journal.aof_written_and_synced();
+            self.advance(written, true);
         }
-        if me.backup_needs_aof() {
-            me.fail_backup("the node is shutting down");
-            me.release_aof();
-        }
-        me.remove_temporary();
     }
 }
 
@@ -531,12 +544,12 @@ impl Handler<Synced> for PersistenceActor {
 
     fn handle(&mut self, synced: Synced, _: &mut Context<Self>) {
         let me = &mut *self.state();
-        me.is_syncing = false;
+        let attempt = me.running_fsync.take().expect("an fsync was running");
         match synced.outcome {
             // The fsync was for files that may since have been replaced.
             Ok(()) if synced.file_epoch != me.machine.file_epoch() => {}
             Ok(()) => me.advance(synced.offset, true),
-            Err(error) => fatal(&error),
+            Err(error) => me.on_fsync_error(&attempt, &error),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use almandine_engine::execution::loader::Recovered;
+use almandine_engine::execution::loader::{Recovered, known_snapshot};
 use almandine_engine::node::Node;
 use almandine_storage::formats::aof::{Coverage, Log, LogError, StartPosition};
 use almandine_storage::formats::disk::RealDisk;
@@ -26,10 +26,11 @@ pub(super) fn initial_state(
         return Ok(AofState::Open { files, base_size });
     }
     let mut lapse = Lapse::new(0);
-    if loaded.appendonly {
-        lapse.give_up(&params);
-    } else if loaded.keys.0 > 0 {
+    if loaded.is_snapshot {
         lapse.record_snapshot(0, &params);
+    }
+    if loaded.owns_aof {
+        lapse.give_up(&params);
     }
     Ok(AofState::Off { lapse })
 }
@@ -40,6 +41,11 @@ fn open(node: &Node, loaded: Recovered, is_complete: bool) -> Result<Log<RealDis
     let params = node.params();
     let (dir, name) = (Path::new(&params.appenddirname), &params.appendfilename);
     let mut manifest = loaded.manifest.unwrap_or_default();
+    let snapshot = known_snapshot(&params, node.journal.offset());
+    let is_unlisted = manifest.increments.is_empty();
+    if is_unlisted {
+        manifest.snapshot.clone_from(&snapshot);
+    }
     Log::import_snapshot(
         &RealDisk,
         dir,
@@ -49,7 +55,7 @@ fn open(node: &Node, loaded: Recovered, is_complete: bool) -> Result<Log<RealDis
     )?;
     manifest.starts_empty = manifest.base.is_none();
     let coverage = coverage(node, is_complete);
-    if manifest.increments.is_empty() {
+    if is_unlisted {
         // They reach the disk together with the first increment.
         (manifest.id_spans, manifest.coverage) =
             (id_spans(&node.journal.history()), coverage.clone());
@@ -59,6 +65,14 @@ fn open(node: &Node, loaded: Recovered, is_complete: bool) -> Result<Log<RealDis
         db: loaded.db,
     };
     let mut aof = Log::open(&RealDisk, dir, name, Some(manifest), end)?;
+    // On a full volume the node serves reads, and the writer prepares the files before its first append.
+    for result in [aof.prepare(), aof.set_snapshot(snapshot)] {
+        if let Err(error) = result
+            && error.is_fatal()
+        {
+            return Err(error);
+        }
+    }
     record(&mut aof, coverage);
     Ok(aof)
 }

@@ -1,7 +1,6 @@
 //! The AOF's part in replication: records replication IDs in the manifest, and replaces the files after a full resync.
 
-use std::fs::File;
-use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
+use std::io::{self, ErrorKind};
 
 use actix::{Context, Handler};
 use almandine_engine::node::Node;
@@ -26,7 +25,7 @@ impl Persistence {
             return true;
         }
         if let Some(aof) = self.machine.files_mut()
-            && let Err(error) = aof.set_id_spans(id_spans(&self.node.journal.history()))
+            && let Err(error) = prepare(&self.node, aof)
         {
             match error {
                 LogError::Io(_, _, cause) if !error.is_fatal() => self.on_disk_full(&cause),
@@ -35,8 +34,24 @@ impl Persistence {
             return false;
         }
         self.saved_id_changes = Some(changes);
+        self.gates.notify();
         true
     }
+}
+
+/// Does what a full volume has prevented at startup or in an fsync, and records the replication IDs.
+fn prepare(node: &Node, aof: &mut Log<RealDisk>) -> Result<(), LogError> {
+    let increments = aof.manifest().increments.clone();
+    let was_prepared = aof.is_prepared();
+    let prepared = aof.prepare();
+    if aof.manifest().increments != increments {
+        publish_files(node, Some(aof));
+    }
+    prepared?;
+    if let Some(end) = aof.end_offset().filter(|_| !was_prepared) {
+        node.journal.advance(end, true);
+    }
+    aof.set_id_spans(id_spans(&node.journal.history()))
 }
 
 /// Records the replication IDs at startup, before any replica learns the current one. An ID that is not on disk would
@@ -46,7 +61,10 @@ pub(super) fn save_initial_replication_ids(
     aof: &mut Log<RealDisk>,
 ) -> Result<Option<u64>, LogError> {
     let changes = node.journal.id_changes();
-    match aof.set_id_spans(id_spans(&node.journal.history())) {
+    match aof
+        .prepare()
+        .and_then(|()| aof.set_id_spans(id_spans(&node.journal.history())))
+    {
         Ok(()) => Ok(Some(changes)),
         Err(error) if error.is_fatal() => Err(error),
         Err(_) => Ok(None),
@@ -62,6 +80,7 @@ pub(super) fn publish_files(node: &Node, aof: Option<&Log<RealDisk>>) {
                 path: aof.path_of(segment),
                 start: segment.start_offset?,
                 preamble: segment.preamble,
+                has_checksums: segment.has_checksums,
             })
         })
     });
@@ -72,21 +91,30 @@ pub(super) fn publish_files(node: &Node, aof: Option<&Log<RealDisk>>) {
 
 /// Refills the replication backlog from the end of the AOF at startup, for partial resyncs.
 pub(super) fn restore_backlog(node: &Node, aof: &Log<RealDisk>) -> io::Result<()> {
-    let Some(last) = aof.manifest().increments.last() else {
-        return Ok(());
-    };
-    let mut file = File::open(aof.path_of(last))?;
-    let length = file.metadata()?.len();
-    let stream_bytes = length.saturating_sub(last.preamble);
-    if last.start_offset.map(|start| start + stream_bytes) != Some(node.journal.offset()) {
+    let (journal, end) = (&node.journal, node.journal.offset());
+    if aof.end_offset() != Some(end) {
         return Ok(());
     }
-    let backlog_bytes = stream_bytes.min(node.params().repl_backlog_size);
-    file.seek(SeekFrom::Start(length - backlog_bytes))?;
-    let mut bytes = Vec::new();
-    file.read_to_end(&mut bytes)?;
-    node.journal.restore_backlog(&bytes);
     publish_files(node, Some(aof));
+    let (id, wanted) = (
+        journal.history().id(),
+        end.saturating_sub(node.params().repl_backlog_size),
+    );
+    let starts = aof
+        .manifest()
+        .increments
+        .iter()
+        .filter_map(|it| it.start_offset);
+    let mut starts = starts.map(|start| start.max(wanted));
+    let found = starts.find_map(|start| Some((start, journal.resume_from_files(id, start)?.1)));
+    let Some((start, mut cursor)) = found else {
+        return Ok(());
+    };
+    let mut bytes = Vec::new();
+    while start + (bytes.len() as u64) < end {
+        cursor.read(journal, start + bytes.len() as u64, usize::MAX, &mut bytes)?;
+    }
+    journal.restore_backlog(&bytes);
     Ok(())
 }
 
@@ -164,6 +192,10 @@ impl Handler<Replace> for PersistenceActor {
             Err(_) => base,
         };
         me.step(|machine| machine.replace(Some(Replace { base, start })));
+        if me.machine.is_suspended() {
+            // The link acknowledges the snapshot next, although it is not in the AOF yet.
+            me.remove_synced_record();
+        }
     }
 }
 

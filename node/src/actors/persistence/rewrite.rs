@@ -9,6 +9,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use almandine_engine::execution::loader::known_snapshot;
 use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::node::PersistenceFailure;
 use almandine_engine::node::file_locks::{BACKUP_AOF_NAME, DataFile};
@@ -43,6 +44,9 @@ impl Persistence {
 
     /// Switches to a new incremental file when the writer reaches a rotation point in the journal.
     pub(super) fn rotate(&mut self, start: StartPosition) {
+        if self.is_stopping {
+            return self.mark_end(start);
+        }
         if let Some(client) = self.sealing_client.take() {
             return self.seal(start, client);
         }
@@ -98,6 +102,7 @@ impl Persistence {
         }
         let (mut aof, rewrite) = Log::start_fresh(&RealDisk, &dir, &name, start, format)?;
         aof.set_coverage(self.coverage())?;
+        aof.set_snapshot(known_snapshot(&params, start.offset))?;
         self.step(|machine| machine.aof_created(aof, purpose));
         // The new manifest has no replication IDs yet.
         self.saved_id_changes = None;
@@ -187,6 +192,20 @@ impl Persistence {
         if let Some(lapse) = self.machine.lapse_mut() {
             lapse.record_snapshot(id, &self.node.params());
         }
+        self.note_snapshot();
+    }
+
+    /// Records in the manifest that the AOF is at least as new as the snapshot file.
+    pub(super) fn note_snapshot(&mut self) {
+        let Some(aof) = self.machine.files_mut() else {
+            return;
+        };
+        let snapshot = known_snapshot(&self.node.params(), self.node.journal.offset());
+        if let Err(error) = aof.set_snapshot(snapshot)
+            && error.is_fatal()
+        {
+            fatal(&error);
+        }
     }
 
     /// Closes the AOF if `appendonly` has been turned off. Called before any snapshot starts, because the notice of a
@@ -206,8 +225,9 @@ impl Persistence {
 
     /// Flushes and closes the AOF, leaving its files on disk.
     pub(super) fn close_aof(&mut self) {
+        self.remove_synced_record();
         self.write_pending();
-        if let Some(aof) = self.machine.files_mut() {
+        if let Some(aof) = self.machine.files_mut().filter(|it| it.is_prepared()) {
             aof.sync().unwrap_or_else(|error| fatal(&error));
         }
         if self.disk_full_since.take().is_some() {

@@ -47,7 +47,7 @@ impl Persistence {
         if self.machine.is_snapshot_awaited(&self.facts(&params)) {
             self.node.persistence.lock().may_postpone = false;
         }
-        if self.machine.running().is_some() || self.start_backup() {
+        if self.is_stopping || self.machine.running().is_some() || self.start_backup() {
             return;
         }
         let params = self.node.params();
@@ -209,6 +209,7 @@ impl Handler<Execute> for PersistenceActor {
         let me = &mut *self.state();
         match request {
             PersistenceRequest::Reconfigure => me.reconfigure(),
+            PersistenceRequest::NoteSnapshot => me.note_snapshot(),
             PersistenceRequest::Fsync => me.start_fsync(),
             PersistenceRequest::Reload { client } => {
                 me.write_pending();

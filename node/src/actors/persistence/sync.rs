@@ -6,10 +6,11 @@
 use std::fs::File;
 
 use actix::{Actor, Context, Handler, Message, Recipient};
-use almandine_storage::formats::aof::Syncer;
+use almandine_platform::fs::is_volume_full;
+use almandine_storage::formats::aof::{LogError, Syncer};
 
-use super::Persistence;
 use super::messages::Synced;
+use super::{Persistence, fatal};
 use crate::actors::exit_guard::ExitGuard;
 
 /// Fsyncs a file. Sent by `PersistenceActor`, one at a time.
@@ -24,15 +25,37 @@ pub(super) struct Sync {
 }
 
 impl Persistence {
+    /// Exits, unless the volume has only now reported that it is full. The unsynced bytes are then written again later.
+    pub(super) fn on_fsync_error(&mut self, attempt: &Syncer<File>, error: &LogError) {
+        let cause = match error {
+            LogError::Io(_, _, cause) if is_volume_full(cause) && !self.machine.is_suspended() => {
+                cause
+            }
+            _ => fatal(error),
+        };
+        let will_retry = self
+            .machine
+            .files_mut()
+            .is_some_and(|aof| aof.retry_sync(attempt));
+        // A concurrent fsync does not see the error, and would report the same bytes as durable.
+        if !will_retry || self.running_fsync.is_some() {
+            fatal(error);
+        }
+        // The next append prepares the files first.
+        self.saved_id_changes = None;
+        self.on_disk_full(cause);
+    }
+
     /// Starts an fsync of everything that is written, whatever `appendfsync` says, unless one is running.
     pub(super) fn start_fsync(&mut self) {
         let (written, synced) = self.node.journal.aof_written_and_synced();
         if let (Some(aof), Some(actor)) = (self.machine.files(), &self.syncer)
-            && !self.is_syncing
+            && self.running_fsync.is_none()
+            && aof.is_prepared()
             && !self.machine.is_suspended()
             && written != synced
         {
-            self.is_syncing = true;
+            self.running_fsync = Some(aof.syncer());
             actor.do_send(Sync {
                 syncer: aof.syncer(),
                 offset: written,

@@ -7,6 +7,7 @@
 
 mod background;
 mod batches;
+mod damage;
 pub mod eviction;
 pub mod graph_cache;
 pub mod handle;
@@ -36,7 +37,6 @@ use almandine_engine::report::CommandThreadReport;
 use almandine_engine::report::diagnosis::Diagnosis;
 use almandine_journal::replication::Tick;
 use almandine_resources::moment::{Moment, steady_ms};
-use tracing::error;
 
 use self::handle::LocalEngine;
 use self::messages::{
@@ -204,6 +204,7 @@ impl Handler<Load> for ShardActor {
     fn handle(&mut self, _: Load, ctx: &mut Context<Self>) {
         let loader = match self.loader.take() {
             Some(loader) => Ok(loader),
+            None if self.rewinding.is_none() => Loader::at_startup(&self.node),
             None => Loader::new(&self.node.params(), Session::internal(), self.node.seed),
         };
         let outcome = loader.and_then(|mut loader| {
@@ -231,11 +232,7 @@ impl Handler<Load> for ShardActor {
                     me.do_send(Load);
                 });
             }
-            Err(error) => {
-                let cause = std::error::Error::source(&error).map(ToString::to_string);
-                error!(%error, cause, "Cannot load the data from disk; exiting");
-                std::process::exit(1);
-            }
+            Err(error) => self.on_load_error(&error, ctx),
         }
     }
 }

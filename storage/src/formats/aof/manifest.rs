@@ -1,13 +1,20 @@
-//! The AOF manifest: one line per file, `file NAME seq N type b|h|i [startoffset N] [preamble N]`.
+//! The AOF manifest: one line per file, `file NAME seq N type b|h|i [startoffset N] [preamble N] [checksums crc32c]`.
 //!
 //! Replication IDs are stored in comments, which Redis ignores: `# stream ID until OFFSET` for each previous ID, and `#
 //! stream ID` for the current one. So is the [`Coverage`].
+//!
+//! A server that knows no checksums takes their lines for part of the stream, and so computes too high an offset. While
+//! the last increment has checksums, the IDs are therefore spelled `# stream-id`, which hides them from such a server, and
+//! it reads [`BEHIND_FOR_OTHERS`] as [`Coverage::Behind`].
 
 use almandine_platform::fs::SEPARATORS;
 
 /// Maximum file name length in bytes, as on common file systems. Such a name fits in a line even when escaped.
 const NAME_MAX: usize = 255;
 const FROM_EMPTY: &str = "# from-empty";
+/// Has no meaning for a server that knows checksums.
+const BEHIND_FOR_OTHERS: &str = "#behind";
+const CHECKSUMS: &str = "crc32c";
 
 /// The role of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +39,8 @@ pub struct Segment {
     pub start_offset: Option<u64>,
     /// Number of leading bytes that are not part of the replication stream.
     pub preamble: u64,
+    /// Whether each batch is followed by a checksum. The file's annotations are then not part of the stream.
+    pub has_checksums: bool,
 }
 
 /// The files that make up the AOF.
@@ -48,6 +57,18 @@ pub struct Manifest {
     pub coverage: Coverage,
     /// `# from-empty`: there is no base because the dataset was empty, and not because the base is still missing.
     pub starts_empty: bool,
+    pub snapshot: Option<KnownSnapshot>,
+}
+
+/// `# snapshot NAME FINGERPRINT OFFSET`: the snapshot file that the writer of the AOF has last found or saved. The AOF
+/// is at least as new as that file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KnownSnapshot {
+    pub name: String,
+    /// Identifies the contents.
+    pub fingerprint: String,
+    /// No snapshot that the writer saves later has a lower replication offset.
+    pub offset: u64,
 }
 
 /// Whether the files hold the node's latest writes.
@@ -90,7 +111,11 @@ impl Manifest {
         let text = std::str::from_utf8(text).map_err(|_| at(1)("invalid UTF-8"))?;
         for (number, line) in text.lines().enumerate() {
             let at = at(number + 1);
+            if line == BEHIND_FOR_OTHERS {
+                continue;
+            }
             if line.starts_with('#') {
+                manifest.snapshot = KnownSnapshot::parse(line).or(manifest.snapshot);
                 manifest.id_spans.extend(IdSpan::parse(line));
                 manifest.starts_empty |= line == FROM_EMPTY;
                 manifest.coverage = Coverage::parse(line).unwrap_or(manifest.coverage);
@@ -113,12 +138,16 @@ impl Manifest {
             .iter()
             .chain(&self.history)
             .chain(&self.increments);
-        let id_spans = self.id_spans.iter().map(IdSpan::to_text);
+        let is_annotated = self.increments.last().is_some_and(|it| it.has_checksums);
+        let keyword = if is_annotated { "stream-id" } else { "stream" };
+        let id_spans = self.id_spans.iter().map(|it| it.to_text(keyword));
+        let behind = is_annotated.then(|| format!("{BEHIND_FOR_OTHERS}\n"));
         let lines = all.map(Segment::to_text).chain(id_spans);
         let from_empty =
             (self.starts_empty && self.base.is_none()).then(|| format!("{FROM_EMPTY}\n"));
         lines
-            .chain(self.coverage.to_text())
+            .chain(self.coverage.to_text().or(behind))
+            .chain(self.snapshot.iter().map(KnownSnapshot::to_text))
             .chain(from_empty)
             .collect()
     }
@@ -192,11 +221,33 @@ impl Coverage {
     }
 }
 
+impl KnownSnapshot {
+    /// Parses a comment. Returns `None` if it is about something else.
+    fn parse(line: &str) -> Option<KnownSnapshot> {
+        let words = split_words(line.strip_prefix("# snapshot ")?)?;
+        let [name, fingerprint, offset] = <[String; 3]>::try_from(words).ok()?;
+        let offset = offset.parse().ok()?;
+        (!name.is_empty() && !fingerprint.is_empty()).then_some(KnownSnapshot {
+            name,
+            fingerprint,
+            offset,
+        })
+    }
+
+    fn to_text(&self) -> String {
+        let (name, fingerprint) = (quoted(&self.name), quoted(&self.fingerprint));
+        format!("# snapshot {name} {fingerprint} {}\n", self.offset)
+    }
+}
+
 impl IdSpan {
     /// Parses a `# stream` comment. Returns `None` for any other comment.
     fn parse(line: &str) -> Option<IdSpan> {
         let mut words = line.split(' ');
-        if (words.next(), words.next()) != (Some("#"), Some("stream")) {
+        if !matches!(
+            (words.next(), words.next()),
+            (Some("#"), Some("stream" | "stream-id"))
+        ) {
             return None;
         }
         let is_id =
@@ -210,10 +261,10 @@ impl IdSpan {
         Some(IdSpan { id, end })
     }
 
-    fn to_text(&self) -> String {
+    fn to_text(&self, keyword: &str) -> String {
         match self.end {
-            None => format!("# stream {}\n", self.id),
-            Some(end) => format!("# stream {} until {end}\n", self.id),
+            None => format!("# {keyword} {}\n", self.id),
+            Some(end) => format!("# {keyword} {} until {end}\n", self.id),
         }
     }
 }
@@ -255,6 +306,11 @@ impl Segment {
             kind,
             start_offset: start_offset.transpose().map_err(|_| "bad startoffset")?,
             preamble: preamble.map_err(|_| "bad preamble")?,
+            has_checksums: match value("checksums") {
+                None => false,
+                Some(CHECKSUMS) => true,
+                Some(_) => return Err("unknown checksums"),
+            },
         })
     }
 
@@ -270,6 +326,9 @@ impl Segment {
         }
         if self.preamble > 0 {
             line += &format!(" preamble {}", self.preamble);
+        }
+        if self.has_checksums {
+            line += &format!(" checksums {CHECKSUMS}");
         }
         line + "\n"
     }
@@ -374,6 +433,20 @@ mod tests {
     }
 
     #[test]
+    fn offsets_behind_checksums_are_hidden_from_servers_that_would_miscount_them() {
+        let text = "file a.1.incr.aof seq 1 type i startoffset 7 checksums crc32c\n\
+                    # stream-id aa\n\
+                    #behind\n\
+                    # snapshot dump.rdb 0f 9\n";
+        let mut manifest = Manifest::parse(text.as_bytes()).expect("a manifest");
+        assert_eq!(manifest.coverage, Coverage::Current);
+        assert_eq!(manifest.to_text(), text);
+        manifest.increments[0].has_checksums = false;
+        let plain = manifest.to_text();
+        assert!(plain.contains("# stream aa\n") && !plain.contains("behind"));
+    }
+
+    #[test]
     fn quotes_special_file_names() {
         let manifest = Manifest {
             increments: vec![Segment {
@@ -382,6 +455,7 @@ mod tests {
                 kind: FileKind::Increment,
                 start_offset: None,
                 preamble: 0,
+                has_checksums: false,
             }],
             coverage: Coverage::SupersededBy("my \"dump\n.rdb".into()),
             ..Manifest::default()

@@ -69,6 +69,8 @@ pub struct RequestReader<R> {
 pub struct CommandOrTransaction {
     /// File offset of the first request.
     pub offset: u64,
+    /// How many of the bytes before `offset` are annotations.
+    pub annotation_bytes: u64,
     bytes: Vec<u8>,
     /// The range in `bytes` of each argument.
     args: Vec<Range<usize>>,
@@ -109,6 +111,7 @@ impl<R: Read> RequestReader<R> {
             source: Source {
                 file: BufReader::with_capacity(READ_BUFFER, file),
                 at: start,
+                annotation_bytes: 0,
             },
             unit: CommandOrTransaction::default(),
         }
@@ -119,11 +122,14 @@ impl<R: Read> RequestReader<R> {
     pub fn next_command_or_transaction(
         &mut self,
     ) -> Result<Result<&CommandOrTransaction, Tail>, ReadError> {
-        let (mut in_multi, valid_len) = (false, self.source.at);
+        let mut in_multi = false;
         self.unit.clear();
-        self.unit.offset = valid_len;
         loop {
             let offset = self.source.at;
+            if !in_multi {
+                self.unit.offset = offset;
+                self.unit.annotation_bytes = self.source.annotation_bytes;
+            }
             match self.source.request(&mut self.unit) {
                 Ok(false) => {}
                 Ok(true) if !in_multi && self.unit.ends_with(b"multi") => {
@@ -139,7 +145,7 @@ impl<R: Read> RequestReader<R> {
                 Err(Stop::End) if !in_multi => return Ok(Err(Tail::Complete)),
                 Err(Stop::End | Stop::Torn) => {
                     return Ok(Err(Tail::Torn {
-                        valid_len,
+                        valid_len: self.unit.offset,
                         at: offset,
                     }));
                 }
@@ -147,6 +153,12 @@ impl<R: Read> RequestReader<R> {
                 Err(Stop::Io(error)) => return Err(ReadError::Io(error)),
             }
         }
+    }
+
+    /// After the end of the file or an error, returns the length of the prefix that holds complete requests and
+    /// transactions, and how many of its bytes are annotations.
+    pub fn valid_prefix(&self) -> (u64, u64) {
+        (self.unit.offset, self.unit.annotation_bytes)
     }
 
     /// Returns the current file offset.
@@ -194,6 +206,7 @@ fn take_header(bytes: &mut &[u8], type_byte: u8) -> Option<usize> {
 struct Source<R> {
     file: BufReader<R>,
     at: u64,
+    annotation_bytes: u64,
 }
 
 impl<R: Read> Source<R> {
@@ -203,10 +216,14 @@ impl<R: Read> Source<R> {
             None => return Err(Stop::End),
             // Zeros in an annotation are a hole: data that never reached the disk. It may extend into the next
             // annotation and look like one long line.
-            Some(b'#') => match self.line()?.contains(&0) {
-                true => return Err(Stop::Torn),
-                false => return Ok(false),
-            },
+            Some(b'#') => {
+                let line = self.line()?;
+                if line.contains(&0) {
+                    return Err(Stop::Torn);
+                }
+                self.annotation_bytes += line.len() as u64 + 2;
+                return Ok(false);
+            }
             // The file was extended, but the data never reached the disk.
             Some(0) => return Err(Stop::Torn),
             Some(_) => {}

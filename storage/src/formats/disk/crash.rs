@@ -174,6 +174,11 @@ impl Disk for CrashDisk {
         self.append(path)?.sync()
     }
 
+    /// A failed fsync loses no pages here.
+    fn write_again(&self, path: &Path, _: u64) -> io::Result<()> {
+        self.lock().find(path).map(drop)
+    }
+
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.lock();
         let file = state.find(from)?;

@@ -108,6 +108,9 @@ pub trait Disk: Debug + Clone {
     fn truncate(&self, path: &Path, length: u64) -> io::Result<()>;
     /// Fsyncs a file that need not be writable.
     fn sync_file(&self, path: &Path) -> io::Result<()>;
+    /// Writes the bytes of a file from `position` on again, without an fsync. After a failed fsync, Linux keeps the
+    /// unwritten pages in its cache, but no later fsync writes them.
+    fn write_again(&self, path: &Path, position: u64) -> io::Result<()>;
     /// Renames a file. If it replaces the destination, it takes over its permissions.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Gives other users the access to `path` that they have to `model`, if that exists.

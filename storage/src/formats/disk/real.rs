@@ -3,7 +3,7 @@
 //! Files are opened through `spare::open`, which falls back on reserved file descriptors if the process has run out.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufReader, Seek, SeekFrom, Write};
+use std::io::{self, BufRead, BufReader, Seek, SeekFrom, Write};
 use std::path::Path;
 
 use almandine_platform::fs::{
@@ -52,6 +52,22 @@ impl Disk for RealDisk {
 
     fn sync_file(&self, path: &Path) -> io::Result<()> {
         spare::open(|| sync_file(path))
+    }
+
+    fn write_again(&self, path: &Path, position: u64) -> io::Result<()> {
+        let (mut source, mut target) = (self.read(path)?, open_to_write(path)?);
+        source.seek(SeekFrom::Start(position))?;
+        target.seek(SeekFrom::Start(position))?;
+        // `io::copy` could let the file system share the blocks instead of writing them.
+        loop {
+            let bytes = source.fill_buf()?;
+            if bytes.is_empty() {
+                return Ok(());
+            }
+            Write::write_all(&mut target, bytes)?;
+            let count = bytes.len();
+            source.consume(count);
+        }
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

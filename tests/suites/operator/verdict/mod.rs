@@ -179,8 +179,14 @@ fn damaged_replica() -> Stage {
     let stage = group(3, "--appendonly yes");
     let replica = stage.replica();
     let mut stage = stage.without(replica);
-    let manifest = "appendonlydir/appendonly.aof.manifest";
-    fs::write(stage.nodes.dir(replica).path(manifest), "damaged\n").expect("a writable file");
+    // A member replaces damaged files by itself, but not a command that it does not know.
+    let dir = stage.nodes.dir(replica).path("appendonlydir");
+    fs::write(
+        dir.join("appendonly.aof.manifest"),
+        "file unknown seq 1 type i\n",
+    )
+    .expect("a writable file");
+    fs::write(dir.join("unknown"), "*1\r\n$7\r\nUNKNOWN\r\n").expect("a writable directory");
     if stage.nodes.restart(replica).is_ok() {
         assert_ne!(stage.nodes.wait_for_exit(replica), Some(0));
     }

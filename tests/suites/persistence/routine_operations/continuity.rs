@@ -157,11 +157,11 @@ fn aof_that_an_earlier_release_served_without_its_base_still_opens() {
 }
 
 #[test]
-fn snapshot_replaces_only_an_aof_that_was_turned_off() {
+fn snapshot_replaces_an_aof_that_was_turned_off() {
     let dir = Directory::new();
     let mut node = start(&dir, "yes").expect("the node starts");
     ok(&mut node.client(), "SET a 1");
-    // Starting without the AOF by mistake does not give it up.
+    // A start without the AOF loads it all the same.
     node.restart(&["--appendonly", "no"]);
     ok(&mut node.client(), "SAVE");
     node.restart(&["--appendonly", "yes"]);

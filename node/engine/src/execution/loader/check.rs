@@ -11,6 +11,7 @@ use almandine_storage::formats::aof::{CommandOrTransaction, Log};
 use almandine_storage::formats::disk::RealDisk;
 use almandine_storage::keyspace::compression::Estimate;
 
+use super::files::Candidates;
 use super::{Access, LoadError, Loader};
 use crate::clients::session::Session;
 use crate::execution::Engine;
@@ -61,7 +62,9 @@ fn load(node: &Arc<Node>) -> Result<Checked, LoadError> {
     engine.core.start_loading();
     node.persistence.set_loading(true);
     let session = Session::internal();
-    let mut loader = Loader::with_access(&node.params(), session, node.seed, Access::ReadOnly)?;
+    let (params, access) = (node.params(), Access::ReadOnly);
+    let mut loader =
+        Loader::with_access(&params, session, node.seed, Candidates::of(&params), access)?;
     let empty_memory = memory::used();
     loader.step(&mut engine, Duration::MAX)?;
     Ok(Checked {

@@ -32,6 +32,8 @@ pub(super) struct Continuity {
     expected: Option<u64>,
     /// Leading bytes of the current file that are not part of the stream.
     preamble: u64,
+    /// Whether the current file has checksums. Its annotations are then not part of the stream.
+    has_checksums: bool,
     /// The offset at which each file was taken to start.
     starts: Vec<Option<u64>>,
     has_gap: bool,
@@ -48,6 +50,7 @@ impl Continuity {
             offset: 0,
             expected: manifest.filter(|it| it.base.is_none()).map(|_| 0),
             preamble: 0,
+            has_checksums: false,
             starts: Vec::new(),
             has_gap: false,
             is_history_void: false,
@@ -58,10 +61,19 @@ impl Continuity {
         self.offset
     }
 
-    /// Returns the replication offset of a position in the current file.
-    pub(super) fn offset_at(&self, position: u64) -> u64 {
+    pub(super) fn has_checksums(&self) -> bool {
+        self.has_checksums
+    }
+
+    /// Returns the replication offset of a position in the current file, which follows `annotation_bytes`.
+    pub(super) fn offset_at(&self, position: u64, annotation_bytes: u64) -> u64 {
+        let skipped = if self.has_checksums {
+            annotation_bytes
+        } else {
+            0
+        };
         self.offset
-            .saturating_add(position.saturating_sub(self.preamble))
+            .saturating_add((position - skipped).saturating_sub(self.preamble))
     }
 
     /// Checks that `file` starts where the previous one ended.
@@ -80,6 +92,7 @@ impl Continuity {
         }
         self.starts.push(start);
         (self.offset, self.preamble) = (start.unwrap_or(self.offset), file.preamble);
+        self.has_checksums = file.has_checksums;
         Ok(())
     }
 
@@ -112,9 +125,9 @@ impl Continuity {
         self.is_history_void |= !self.can_resync;
     }
 
-    /// Records that the current file has `length` valid bytes.
-    pub(super) fn finish_file(&mut self, length: u64) {
-        self.offset = self.offset_at(length);
+    /// Records that the current file has `length` valid bytes, which include `annotation_bytes`.
+    pub(super) fn finish_file(&mut self, length: u64, annotation_bytes: u64) {
+        self.offset = self.offset_at(length, annotation_bytes);
         if matches!(self.starts.last(), Some(Some(_))) {
             self.expected = Some(self.offset);
         }

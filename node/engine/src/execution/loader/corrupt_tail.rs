@@ -66,7 +66,7 @@ impl Loader {
 }
 
 /// Copies the file from `offset` on to a new one next to the AOF directory.
-fn save_tail(path: &Path, offset: u64, now_ms: i64) -> io::Result<PathBuf> {
+pub(super) fn save_tail(path: &Path, offset: u64, now_ms: i64) -> io::Result<PathBuf> {
     let (mut file, mut tail) = (RealDisk.read(path)?, Vec::new());
     file.seek(SeekFrom::Start(offset))?;
     file.read_to_end(&mut tail)?;

@@ -1,21 +1,45 @@
-//! Chooses the files that hold the dataset: the AOF if it is enabled and usable, and otherwise the snapshot.
+//! Finds the files that hold the dataset: the AOF or the snapshot, whichever is newer.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
 use almandine_catalog::params::Params;
+use almandine_cluster::planted::Bug;
 use almandine_storage::formats::aof::{self, Coverage, Log, Manifest};
 use almandine_storage::formats::disk::{Disk, RealDisk};
 use tracing::info;
 
 use super::migrations::without_unfinished_aof;
+use super::newest::{self, Newest};
 use super::{Access, LoadError};
+
+/// The files that a loader chooses from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Candidates {
+    Both,
+    /// The running node is writing the AOF.
+    Aof,
+    /// There is no AOF, or it belongs to another node.
+    Snapshot,
+}
+
+impl Candidates {
+    pub(super) fn of(params: &Params) -> Candidates {
+        match may_have_aof(params) {
+            true => Candidates::Both,
+            false => Candidates::Snapshot,
+        }
+    }
+}
 
 /// The files to load.
 pub(super) struct Files {
-    /// The manifest that the AOF continues with, if it is enabled and there are files.
+    /// The manifest of the AOF that is loaded, or of the one that starts with a copy of the snapshot.
     pub(super) manifest: Option<Manifest>,
     pub(super) files: VecDeque<Segment>,
+    pub(super) is_snapshot: bool,
+    /// The offset at which a clean stop has ended the AOF.
+    pub(super) closed_at: Option<u64>,
 }
 
 /// A file to be read.
@@ -24,82 +48,54 @@ pub(super) struct Segment {
     pub(super) path: PathBuf,
     pub(super) start_offset: Option<u64>,
     pub(super) preamble: u64,
+    pub(super) has_checksums: bool,
 }
 
 impl Files {
     /// Lists the files, after moving a legacy single-file AOF into the AOF directory if `access` allows.
-    pub(super) fn find(params: &Params, access: Access) -> Result<Files, LoadError> {
-        if !params.appendonly {
+    pub(super) fn find(
+        params: &Params,
+        candidates: Candidates,
+        access: Access,
+    ) -> Result<Files, LoadError> {
+        let is_decided_by_flag = Bug::FlagChoosesFiles.is_planted();
+        if candidates == Candidates::Snapshot || (is_decided_by_flag && !params.appendonly) {
             return Ok(Files::snapshot(params));
         }
-        let (dir, name) = (Path::new(&params.appenddirname), &params.appendfilename);
-        if access == Access::ReadOnly {
-            if let Some(manifest) =
-                Log::plan_upgrade(&RealDisk, dir, name).map_err(LoadError::Aof)?
-            {
-                return Ok(Files::listed(manifest, Path::new("")));
+        let Some((mut manifest, dir)) = find_aof(params, access)? else {
+            return Ok(Files::without_aof(params, Vec::new()));
+        };
+        let closed_at = Log::take_end_marker(&RealDisk, dir, &mut manifest);
+        let newest =
+            match candidates == Candidates::Both && has_snapshot(params) && !is_decided_by_flag {
+                true => newest::choose(&manifest, dir, closed_at, params),
+                false => Newest::Aof,
+            };
+        match newest {
+            Newest::Aof => Ok(Files {
+                closed_at,
+                ..Files::listed(manifest, dir)
+            }),
+            Newest::Snapshot => {
+                info!("'{}' is newer than the AOF; loading it", params.dbfilename);
+                Ok(Files::without_aof(params, manifest.retired()))
             }
-        } else {
-            Log::finish_discard(&RealDisk, dir, name).map_err(LoadError::Aof)?;
-            if Log::upgrade(&RealDisk, dir, name).map_err(LoadError::Aof)? {
-                info!(
-                    "Moved the legacy AOF '{name}' into '{}' as its base file",
-                    dir.display()
-                );
-            }
-        }
-        let found = Log::find(&RealDisk, dir, name).map_err(LoadError::Aof)?;
-        let superseded = Coverage::SupersededBy(params.dbfilename.clone());
-        Ok(
-            match found.and_then(|it| without_unfinished_aof(it, params)) {
-                Some(old) if old.coverage == superseded && has_snapshot(params) => {
-                    info!(
-                        "The AOF was turned off before '{}' was saved; replacing it with a copy of that file",
-                        params.dbfilename
-                    );
-                    Files::import(params, old.retired())
-                }
-                Some(manifest) => Files::listed(manifest, dir),
-                None if has_snapshot(params) => {
-                    info!(
-                        "No AOF found; creating one from a copy of '{}'",
-                        params.dbfilename
-                    );
-                    Files::import(params, Vec::new())
-                }
-                None => Files::snapshot(params),
-            },
-        )
-    }
-
-    /// The files of `manifest`, which are in `dir`.
-    fn listed(manifest: Manifest, dir: &Path) -> Files {
-        let files = manifest.files().map(|segment| Segment {
-            path: dir.join(&segment.file),
-            start_offset: segment.start_offset,
-            preamble: segment.preamble,
-        });
-        Files {
-            files: files.collect(),
-            manifest: Some(manifest),
+            Newest::Unknown => Err(LoadError::Ambiguous {
+                snapshot: PathBuf::from(&params.dbfilename),
+                aof: match dir.as_os_str().is_empty() {
+                    true => PathBuf::from(&params.appendfilename),
+                    false => dir.to_owned(),
+                },
+            }),
         }
     }
 
-    /// The snapshot, if there is one.
-    fn snapshot(params: &Params) -> Files {
-        let file = has_snapshot(params).then(|| Segment {
-            path: PathBuf::from(&params.dbfilename),
-            start_offset: None,
-            preamble: 0,
-        });
-        Files {
-            manifest: None,
-            files: file.into_iter().collect(),
+    /// The snapshot, if there is one. With `appendonly yes` it becomes the base of an AOF that replaces `history`.
+    fn without_aof(params: &Params, history: Vec<aof::Segment>) -> Files {
+        if !params.appendonly || !has_snapshot(params) {
+            return Files::snapshot(params);
         }
-    }
-
-    /// The snapshot, as the base of a new AOF that replaces the files in `history`.
-    fn import(params: &Params, history: Vec<aof::Segment>) -> Files {
+        info!("Creating the AOF from a copy of '{}'", params.dbfilename);
         let dir = Path::new(&params.appenddirname);
         let manifest = Manifest {
             history,
@@ -111,11 +107,71 @@ impl Files {
             ..Files::snapshot(params)
         }
     }
+
+    /// The files of `manifest`, which are in `dir`.
+    fn listed(manifest: Manifest, dir: &Path) -> Files {
+        let files = manifest.files().map(|segment| Segment {
+            path: dir.join(&segment.file),
+            start_offset: segment.start_offset,
+            preamble: segment.preamble,
+            has_checksums: segment.has_checksums,
+        });
+        Files {
+            files: files.collect(),
+            manifest: Some(manifest),
+            is_snapshot: false,
+            closed_at: None,
+        }
+    }
+
+    /// The snapshot, if there is one.
+    fn snapshot(params: &Params) -> Files {
+        let file = has_snapshot(params).then(|| Segment {
+            path: PathBuf::from(&params.dbfilename),
+            start_offset: None,
+            preamble: 0,
+            has_checksums: false,
+        });
+        Files {
+            manifest: None,
+            is_snapshot: file.is_some(),
+            files: file.into_iter().collect(),
+            closed_at: None,
+        }
+    }
+}
+
+/// Returns the manifest of the AOF, if there is one, and the directory of its files.
+fn find_aof(params: &Params, access: Access) -> Result<Option<(Manifest, &Path)>, LoadError> {
+    let (dir, name) = (Path::new(&params.appenddirname), &params.appendfilename);
+    if access == Access::ReadOnly || !params.appendonly {
+        if let Some(manifest) = Log::plan_upgrade(&RealDisk, dir, name).map_err(LoadError::Aof)? {
+            return Ok(Some((manifest, Path::new(""))));
+        }
+    } else {
+        Log::finish_discard(&RealDisk, dir, name).map_err(LoadError::Aof)?;
+        if Log::upgrade(&RealDisk, dir, name).map_err(LoadError::Aof)? {
+            info!(
+                "Moved the legacy AOF '{name}' into '{}' as its base file",
+                dir.display()
+            );
+        }
+    }
+    let found = Log::find(&RealDisk, dir, name).map_err(LoadError::Aof)?;
+    let found = found.and_then(|it| without_unfinished_aof(it, params));
+    Ok(found.map(|manifest| (manifest, dir)))
 }
 
 /// Whether there may be an AOF or RDB file to load.
 pub fn has_files(params: &Params) -> bool {
-    params.appendonly || has_snapshot(params)
+    may_have_aof(params) || has_snapshot(params)
+}
+
+/// Whether the node writes an AOF, or finds one although `appendonly` is off.
+fn may_have_aof(params: &Params) -> bool {
+    let (dir, name) = (Path::new(&params.appenddirname), &params.appendfilename);
+    let exists = || Path::new(name).is_file() || dir.join(format!("{name}.manifest")).is_file();
+    params.appendonly || (!params.witness && exists())
 }
 
 fn has_snapshot(params: &Params) -> bool {

@@ -6,9 +6,12 @@
 mod check;
 mod continuity;
 mod corrupt_tail;
+mod damage;
+mod error;
 mod files;
 mod fingerprint;
 mod migrations;
+mod newest;
 mod replay;
 mod restored;
 mod snapshot;
@@ -16,10 +19,10 @@ mod snapshot;
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Chain, Cursor, Read, Seek, SeekFrom, Take};
+use std::mem;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use std::{fmt, mem};
 
 use almandine_catalog::params::Params;
 use almandine_cluster::bootstrap::BackupSlots;
@@ -30,7 +33,7 @@ use almandine_resources::memory;
 use almandine_resources::moment::{Moment, now_ms};
 use almandine_resources::progress::Progress;
 use almandine_storage::formats::aof::{
-    LogError, Manifest, ReadError, RequestReader, Tail, contains_request,
+    Coverage, Manifest, ReadError, RequestReader, Tail, contains_request,
 };
 use almandine_storage::formats::disk::{Disk, RealDisk};
 use almandine_storage::formats::rdb;
@@ -39,15 +42,20 @@ use almandine_storage::{Rng, Thresholds};
 use tracing::{error, info, warn};
 
 pub use self::check::{Checked, check};
-use self::continuity::{Continuity, Gap};
+use self::continuity::Continuity;
 use self::corrupt_tail::CorruptTail;
+pub use self::damage::set_aside;
+pub use self::error::LoadError;
 pub use self::files::has_files;
-use self::files::{Files, Segment};
+use self::files::{Candidates, Files, Segment};
 use self::migrations::Conflicts;
+pub use self::newest::{history_from_id_spans, known_snapshot};
 use self::snapshot::SnapshotFile;
 use super::Engine;
 use crate::clients::session::Session;
 use crate::commands::table;
+use crate::node::Node;
+use crate::node::file_locks::DataFile;
 use crate::node::persistence::PersistenceStatus;
 use crate::scripting::Scripting;
 use crate::scripting::functions::RestorePolicy;
@@ -55,13 +63,19 @@ use crate::scripting::functions::RestorePolicy;
 /// Requests or transactions replayed between clock reads.
 const UNITS_PER_CLOCK_CHECK: usize = 64;
 
-/// Loads the AOF, or otherwise the RDB file, into the keyspace.
+/// Loads the AOF or the RDB file into the keyspace.
 #[derive(Debug)]
 pub struct Loader {
     access: Access,
     /// `appendonly` when loading started.
     appendonly: bool,
+    candidates: Candidates,
     manifest: Option<Manifest>,
+    is_snapshot: bool,
+    /// The offset at which a clean stop has ended the AOF.
+    closed_at: Option<u64>,
+    /// Whether the last file ends with blank sectors, or with complete commands that no checksum covers.
+    has_unverified_end: bool,
     restored: Option<BackupSlots>,
     /// The files left to read. Only the last may end in a partly written command (a torn tail).
     files: VecDeque<Segment>,
@@ -111,7 +125,7 @@ enum Access {
 #[derive(Debug)]
 enum Contents {
     Snapshot(SnapshotFile),
-    Requests(RequestReader<Remainder>),
+    Requests(Box<RequestReader<Remainder>>),
 }
 
 /// The bytes that were read ahead, followed by the rest of the file.
@@ -123,8 +137,14 @@ type Source = Take<BufReader<File>>;
 pub struct Recovered {
     /// `appendonly` when loading started; CONFIG SET may have changed it since.
     pub appendonly: bool,
-    /// The AOF manifest, if the AOF is enabled and has files.
+    /// Whether any AOF in the directory is this node's, even if `appendonly` is off.
+    pub owns_aof: bool,
+    /// The manifest of the AOF that was loaded, or of the one that starts with a copy of the snapshot.
     pub manifest: Option<Manifest>,
+    /// Whether the snapshot file was loaded.
+    pub is_snapshot: bool,
+    /// Whether an AOF was loaded that has no blank sectors, and that no server without checksums has appended to.
+    pub is_own_aof: bool,
     /// The slots in that manifest, if a new cluster node has loaded a backup.
     pub restored: Option<BackupSlots>,
     /// The replication offset after the last file.
@@ -143,95 +163,53 @@ pub struct Recovered {
     pub snapshot_sizes: Option<(u64, u64)>,
 }
 
-/// Why a node cannot start from its files.
-#[derive(Debug)]
-pub enum LoadError {
-    /// The AOF directory or its manifest is unusable.
-    Aof(LogError),
-    /// A file is unreadable or malformed.
-    File(PathBuf, ReadError),
-    /// RDB data cannot be decoded.
-    Snapshot(PathBuf, rdb::Error),
-    /// Decoded RDB contents cannot be loaded into this node.
-    Import(PathBuf, String),
-    /// An AOF has an incomplete command at this offset and cannot be truncated, for the given reason.
-    Torn(PathBuf, u64, &'static str),
-    /// The command at this offset failed, for the given reason.
-    Replay(PathBuf, u64, String),
-    /// Writes are missing before this incremental file.
-    Gap(PathBuf, Gap),
-}
-
-impl fmt::Display for LoadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            LoadError::Aof(error) => error.fmt(f),
-            LoadError::File(path, error) => {
-                write!(f, "{}: {error}", path.display())?;
-                match error {
-                    ReadError::Format { offset, .. } => write_remedy(f, path, *offset),
-                    ReadError::Io(_) => Ok(()),
-                }
-            }
-            LoadError::Snapshot(path, error) => write!(f, "{}: {error}", path.display()),
-            LoadError::Import(path, reason) => write!(f, "{}: {reason}", path.display()),
-            LoadError::Torn(path, valid_len, reason) => {
-                let file = path.display();
-                write!(
-                    f,
-                    "{file}: incomplete command at offset {valid_len}: {reason}"
-                )?;
-                write_remedy(f, path, *valid_len)
-            }
-            LoadError::Replay(path, offset, reason) => write!(
-                f,
-                "{}: at offset {offset} {reason}; nothing was changed",
-                path.display()
-            ),
-            LoadError::Gap(path, Gap { from, to }) => write!(
-                f,
-                "{}: the AOF lacks the writes from replication offset {from} to {to}, where this file starts; nothing \
-                 was changed. Restore the directory from a backup or, to load it without those writes, keep a copy and \
-                 delete the lines that start with '# stream' from the manifest",
-                path.display()
-            ),
-        }
-    }
-}
-
-impl std::error::Error for LoadError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            LoadError::Aof(error) => error.source(),
-            LoadError::File(_, error) => error.source(),
-            LoadError::Snapshot(_, error) => error.source(),
-            LoadError::Torn(..)
-            | LoadError::Replay(..)
-            | LoadError::Import(..)
-            | LoadError::Gap(..) => None,
-        }
-    }
-}
-
 impl Loader {
-    /// Locates the files to load. `session` is the internal session that replays their commands, and `seed` seeds the
-    /// RNG.
+    /// Locates the files of the AOF that a running node is writing. `session` is the internal session that replays their
+    /// commands, and `seed` seeds the RNG.
     pub fn new(params: &Params, session: Session, seed: u64) -> Result<Self, LoadError> {
-        Loader::with_access(params, session, seed, Access::Exclusive)
+        Loader::with_access(params, session, seed, Candidates::Aof, Access::Exclusive)
+    }
+
+    /// Locates the newest files of a node that is starting.
+    pub fn at_startup(node: &Node) -> Result<Self, LoadError> {
+        let params = node.params();
+        let mut candidates = Candidates::of(&params);
+        if candidates == Candidates::Both && !params.appendonly {
+            // Nodes may share a directory if only one of them has an AOF.
+            let locked = node.file_locks.acquire(DataFile::Aof, &params);
+            candidates = locked.map_or(Candidates::Snapshot, |()| Candidates::Both);
+        }
+        Loader::with_access(
+            &params,
+            Session::internal(),
+            node.seed,
+            candidates,
+            Access::Exclusive,
+        )
     }
 
     fn with_access(
         params: &Params,
         session: Session,
         seed: u64,
+        candidates: Candidates,
         access: Access,
     ) -> Result<Self, LoadError> {
-        let Files { manifest, files } = Files::find(params, access)?;
+        let Files {
+            manifest,
+            files,
+            is_snapshot,
+            closed_at,
+        } = Files::find(params, candidates, access)?;
         let paths = files.iter().map(|segment| segment.path.as_path());
         let needs_fingerprint = params.runs_raft() && !files.is_empty();
         Ok(Loader {
             access,
             appendonly: params.appendonly,
+            candidates,
+            is_snapshot,
+            closed_at,
+            has_unverified_end: false,
             total_bytes: paths.clone().map(size_of_file).sum(),
             opened_bytes: 0..0,
             fingerprint: needs_fingerprint
@@ -280,7 +258,7 @@ impl Loader {
             engine.core.forwarding.receipts.load_from(0);
         }
         // No file has been opened before the first step.
-        if self.appendonly && self.opened_bytes.end == 0 {
+        if (self.appendonly || self.manifest.is_some()) && self.opened_bytes.end == 0 {
             let core = &mut engine.core;
             core.registries
                 .sample_times
@@ -352,6 +330,10 @@ impl Loader {
         if self.access == Access::ReadOnly {
             self.read_limit = file.get_ref().metadata().map_err(io_error)?.len();
         }
+        self.has_unverified_end = true;
+        if segment.has_checksums {
+            self.verify(&path, segment.preamble)?;
+        }
         let mut file = file.take(self.read_limit);
         let start = file.fill_buf().map_err(io_error)?;
         let is_snapshot = rdb::has_magic(start);
@@ -360,7 +342,10 @@ impl Loader {
         self.session.db = 0;
         let contents = match is_snapshot || self.manifest.is_none() {
             true => Contents::Snapshot(self.open_snapshot(&path, file)?),
-            false => Contents::Requests(RequestReader::new(Cursor::default().chain(file), 0)),
+            false => Contents::Requests(Box::new(RequestReader::new(
+                Cursor::default().chain(file),
+                0,
+            ))),
         };
         self.current = Some((path, contents));
         Ok(true)
@@ -374,18 +359,28 @@ impl Loader {
         }
     }
 
-    fn finish_file(&mut self, path: PathBuf, tail: Tail, length: u64) -> Result<(), LoadError> {
-        let valid_len = match tail {
-            Tail::Complete => length,
-            Tail::Torn {
-                valid_len,
-                at: torn_at,
-            } => {
-                self.truncate_torn_tail(&path, valid_len, torn_at)?;
-                valid_len
-            }
-        };
-        self.continuity.finish_file(valid_len);
+    fn finish_file(
+        &mut self,
+        path: &Path,
+        tail: Tail,
+        requests: &RequestReader<Remainder>,
+    ) -> Result<(), LoadError> {
+        if let Tail::Torn { valid_len, at } = tail {
+            self.truncate_torn_tail(path, valid_len, at)?;
+        }
+        let (valid_len, annotation_bytes) = requests.valid_prefix();
+        self.continuity.finish_file(valid_len, annotation_bytes);
+        Ok(())
+    }
+
+    fn check_truncation(&self, path: &Path, valid_len: u64) -> Result<(), LoadError> {
+        if !self.files.is_empty() {
+            let reason = "only the last AOF file may be truncated";
+            return Err(LoadError::Torn(path.to_owned(), valid_len, reason));
+        }
+        if !self.truncates_torn_tail {
+            return Err(LoadError::Untruncated(path.to_owned(), valid_len));
+        }
         Ok(())
     }
 
@@ -397,13 +392,7 @@ impl Loader {
         valid_len: u64,
         torn_at: u64,
     ) -> Result<(), LoadError> {
-        let fail = |reason| Err(LoadError::Torn(path.to_owned(), valid_len, reason));
-        if !self.files.is_empty() {
-            return fail("only the last AOF file may be truncated");
-        }
-        if !self.truncates_torn_tail {
-            return fail("unexpected end of file (aof-load-truncated is no)");
-        }
+        self.check_truncation(path, valid_len)?;
         let io_error = |error| LoadError::File(path.to_owned(), ReadError::Io(error));
         let (mut file, mut end) = (RealDisk.read(path).map_err(io_error)?, Vec::new());
         let read = file.seek(SeekFrom::Start(torn_at));
@@ -411,10 +400,14 @@ impl Loader {
             .map_err(io_error)?;
         let index = table::index();
         let is_command = |name: &[u8]| index.find(name).or(index.find_canonical(name)).is_some();
-        if contains_request(&end, is_command) {
+        // With checksums, the search for a later one has settled this, whatever the torn value holds.
+        let has_checksums = self.continuity.has_checksums();
+        self.has_unverified_end = !has_checksums;
+        if !has_checksums && contains_request(&end, is_command) {
+            let reason = "complete commands follow it";
             return match self.remove_corrupt_tail(path, valid_len)? {
                 true => Ok(()),
-                false => fail("complete commands follow it"),
+                false => Err(LoadError::Torn(path.to_owned(), valid_len, reason)),
             };
         }
         self.torn_bytes = torn_at + end.len() as u64 - valid_len;
@@ -435,6 +428,15 @@ impl Loader {
             (self.keys, self.requests, self.manifest.is_some());
         if let Some(manifest) = &mut self.manifest {
             self.continuity.correct(manifest);
+            let end = self.continuity.offset();
+            if let Some(closed_at) = self.closed_at.filter(|it| *it > end) {
+                warn!(
+                    end,
+                    closed_at,
+                    "The AOF is shorter than it was at the last stop; starting without its last writes"
+                );
+                manifest.coverage = Coverage::Behind;
+            }
         }
         // A snapshot that no increment follows yet is continued at its own position.
         let is_continued = self
@@ -452,6 +454,9 @@ impl Loader {
         }
         Recovered {
             appendonly: self.appendonly,
+            owns_aof: self.candidates != Candidates::Snapshot,
+            is_snapshot: self.is_snapshot,
+            is_own_aof: is_continued && !self.has_unverified_end,
             manifest: self.manifest.take(),
             restored: self.restored.take(),
             offset: offset.unwrap_or(self.continuity.offset()),
@@ -470,17 +475,15 @@ fn size_of_file(path: &Path) -> u64 {
     RealDisk.length(path).unwrap_or(0)
 }
 
-/// Appends recovery instructions for an AOF that is damaged at `offset`.
-fn write_remedy(f: &mut fmt::Formatter<'_>, path: &Path, offset: u64) -> fmt::Result {
-    write!(
-        f,
-        "; nothing was changed. Restore the file from a backup or, to discard everything from that offset on, keep a \
-         copy and run: truncate -s {offset} '{}'",
-        path.display()
-    )
-}
-
 impl Engine {
+    /// Drops what a failed load at startup has left in memory.
+    pub fn discard_loaded(&mut self) {
+        super::requests::forwarded::restart(&mut self.core, None);
+        self.core.clear_databases();
+        self.core.scripting.replace_functions(&[]);
+        self.core.registries.search.replace(&[]);
+    }
+
     /// Replaces the dataset with the contents of the AOF, which must contain all writes (DEBUG LOADAOF).
     ///
     /// # Errors

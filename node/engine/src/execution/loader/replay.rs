@@ -28,26 +28,26 @@ impl Loader {
     pub(super) fn replay_next(
         &mut self,
         path: PathBuf,
-        mut requests: RequestReader<Remainder>,
+        mut requests: Box<RequestReader<Remainder>>,
         engine: &mut Engine,
     ) -> Result<(), LoadError> {
         let (mut ahead, mut bytes) = (Vec::new(), 0);
         loop {
-            let valid_len = requests.position();
             let unit = match requests.next_command_or_transaction() {
                 Err(error @ ReadError::Format { .. }) => {
                     self.replay_together(&path, ahead.iter(), engine)?;
+                    let (valid_len, annotation_bytes) = requests.valid_prefix();
                     if !self.remove_corrupt_tail(&path, valid_len)? {
                         return Err(LoadError::File(path, error));
                     }
-                    self.continuity.finish_file(valid_len);
+                    self.continuity.finish_file(valid_len, annotation_bytes);
                     return Ok(());
                 }
                 Err(error) => return Err(LoadError::File(path, error)),
                 // The end of the file; `tail` shows whether the last command was complete.
                 Ok(Err(tail)) => {
                     self.replay_together(&path, ahead.iter(), engine)?;
-                    return self.finish_file(path, tail, requests.position());
+                    return self.finish_file(&path, tail, &requests);
                 }
                 Ok(Ok(unit)) => unit,
             };
@@ -91,7 +91,9 @@ impl Loader {
             );
         }
         for unit in units {
-            let offset = self.continuity.offset_at(unit.offset);
+            let offset = self
+                .continuity
+                .offset_at(unit.offset, unit.annotation_bytes);
             engine.core.registries.sample_times.seek(offset);
             for request in unit.requests() {
                 self.spans.clear();

@@ -113,7 +113,7 @@ impl Loader {
         self.snapshot_sizes = (self.keys.1 == 0).then_some((offset, dataset));
         if self.manifest.is_some() {
             let requests = RequestReader::new(Cursor::new(rest).chain(source), offset);
-            self.current = Some((path, Contents::Requests(requests)));
+            self.current = Some((path, Contents::Requests(Box::new(requests))));
         }
         Ok(())
     }

@@ -46,6 +46,8 @@ pub struct State {
     required_after: Option<Instant>,
     /// Whether the member's previous process stopped cleanly, with all of its data in its files.
     pub follows_clean_stop: bool,
+    /// The data loaded at this start provably contains every write that earlier processes acknowledged or confirmed.
+    pub has_synced_aof: bool,
     /// Keys loaded from the snapshot at startup, and keys skipped as expired.
     pub loaded: (u64, u64),
     /// The expected size in bytes of a snapshot of the current dataset.
@@ -133,6 +135,7 @@ impl PersistenceStatus {
                 saved_until: None,
                 required_after: None,
                 follows_clean_stop: false,
+                has_synced_aof: false,
                 loaded: (0, 0),
                 snapshot_size: 0,
                 loading: None,

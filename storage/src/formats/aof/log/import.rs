@@ -53,6 +53,7 @@ impl<D: Disk> Log<D> {
             kind: FileKind::Base,
             start_offset: None,
             preamble: 0,
+            has_checksums: false,
         };
         let manifest = Manifest {
             base: Some(base),
@@ -95,6 +96,7 @@ impl<D: Disk> Log<D> {
             kind: FileKind::Base,
             start_offset: None,
             preamble: 0,
+            has_checksums: false,
         };
         Manifest {
             base: Some(base),

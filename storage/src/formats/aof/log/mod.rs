@@ -10,41 +10,49 @@
 //! An "increment" is an incremental AOF file. Its "preamble" is a leading SELECT that is not part of the replication
 //! stream. "History" files are obsolete and await deletion.
 
+mod append;
 mod closed;
 mod import;
 mod replace;
+mod resume;
 mod rewrite;
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
+use almandine_platform::fs::is_volume_full;
+
+use self::append::Current;
+pub use self::append::{PartialAppend, Syncer};
+use self::resume::Preparation;
+use super::checksums::Batch;
 use super::manifest::{FileKind, Manifest, ManifestError, Segment};
 use super::requests::RequestEncoder;
-use crate::formats::disk::{Disk, DiskDir, DiskFile, parent};
+use crate::formats::disk::{Disk, DiskDir, DiskFile};
 
 /// The append-only file, open for writing.
 #[derive(Debug)]
 pub struct Log<D: Disk> {
     aof_dir: AofDir<D>,
     manifest: Manifest,
-    file: Arc<D::File>,
-    /// Size of the current increment in bytes.
-    length: u64,
+    current: Current<D::File>,
     /// Total size of the base and all earlier increments in bytes.
     closed_files_size: u64,
-    /// Whether the current increment needs an fsync.
-    is_dirty: bool,
+    /// Set until [`Log::prepare`] has succeeded.
+    preparation: Option<Preparation>,
     /// Whether the first base is still missing. The manifest on disk then describes the previous AOF, if any: listing
     /// an increment without its base would claim that the dataset was empty where the increment starts.
     awaits_base: bool,
 }
 
-/// A handle for fsyncing an increment; see [`Log::syncer`].
-#[derive(Debug)]
-pub struct Syncer<F> {
-    file: Arc<F>,
-    path: PathBuf,
+/// The kind of a new increment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Increment {
+    Listed,
+    /// Of an AOF whose first base is missing.
+    Unlisted,
+    /// See [`Log::close`].
+    EndMarker,
 }
 
 /// An AOF rewrite in progress.
@@ -92,17 +100,6 @@ struct AofDir<D> {
     name: String,
 }
 
-/// An append that stopped early, typically because the disk is full.
-#[derive(Debug)]
-pub struct PartialAppend {
-    /// Bytes that were appended.
-    pub appended: usize,
-    /// The error from the failed write.
-    pub error: io::Error,
-}
-
-/// Maximum bytes per write. Bounds the work wasted when the disk is full.
-const WRITE_CHUNK: usize = 1 << 20;
 /// The suffix of the increments of an AOF whose first base is missing. Without it they are useless.
 const UNLISTED: &str = ".tmp";
 const TEMPORARY_BASE: &str = "temp-rewriteaof-bg-";
@@ -129,13 +126,14 @@ impl LogError {
     }
 }
 
-impl<F: DiskFile> Syncer<F> {
-    /// Fsyncs the increment. Errors are fatal, as for [`Log::sync`].
-    pub fn sync(self) -> Result<(), LogError> {
-        self.file
-            .sync()
-            .map_err(|error| LogError::Io("sync", self.path, error))
-    }
+/// Describes a failed fsync of bytes that a retry writes again. A volume may report only then that it is full.
+fn retriable_sync_error(path: PathBuf, error: io::Error) -> LogError {
+    let operation = if is_volume_full(&error) {
+        "write"
+    } else {
+        "sync"
+    };
+    LogError::Io(operation, path, error)
 }
 
 impl<D: Disk> AofDir<D> {
@@ -187,7 +185,7 @@ impl<D: Disk> AofDir<D> {
         file.write_all(manifest.to_text().as_bytes())
             .map_err(failed)?;
         file.sync()
-            .map_err(|error| LogError::Io("sync", temporary.clone(), error))?;
+            .map_err(|error| retriable_sync_error(temporary.clone(), error))?;
         self.disk
             .rename(&temporary, &self.manifest_path())
             .map_err(failed)?;
@@ -209,23 +207,6 @@ impl<D: Disk> AofDir<D> {
     fn sync_dir(&self, dir: &D::Dir) -> Result<(), LogError> {
         let synced = dir.sync_entries();
         synced.map_err(|error| LogError::Io("sync", self.dir.clone(), error))
-    }
-
-    /// Makes the listed files and their names durable. A process that was killed, or a tool that copied them here, may
-    /// have left them in the page cache only.
-    fn sync_all(&self, manifest: &Manifest) -> Result<(), LogError> {
-        let files = manifest.files().map(|segment| self.path(&segment.file));
-        for path in files.chain([self.manifest_path()]) {
-            if self.disk.exists(&path) {
-                let synced = self.disk.sync_file(&path);
-                synced.map_err(|error| LogError::Io("sync", path, error))?;
-            }
-        }
-        for dir in [&self.dir, parent(&self.dir)] {
-            let synced = self.disk.open_dir(dir).and_then(|dir| dir.sync_entries());
-            synced.map_err(|error| LogError::Io("sync", dir.to_owned(), error))?;
-        }
-        Ok(())
     }
 
     /// Keeps file positions and offsets aligned if the last increment was truncated to less than its preamble.
@@ -257,13 +238,18 @@ impl<D: Disk> AofDir<D> {
         &self,
         manifest: &Manifest,
         start: StartPosition,
-        suffix: &str,
-    ) -> Result<(Segment, D::File), LogError> {
+        kind: Increment,
+    ) -> Result<(Segment, Current<D::File>), LogError> {
         let mut preamble = Vec::new();
         if start.db > 0 {
             RequestEncoder::select(start.db, &mut preamble);
         }
-        let name = |seq| format!("{}.{seq}.incr.aof", self.name);
+        let (extension, suffix) = match kind {
+            Increment::Listed => ("aof", ""),
+            Increment::Unlisted => ("aof", UNLISTED),
+            Increment::EndMarker => ("end.aof", ""),
+        };
+        let name = |seq| format!("{}.{seq}.incr.{extension}", self.name);
         let first = manifest.next_seq(FileKind::Increment);
         let seq = self.free_seq(first, preamble.len() as u64, name);
         let segment = Segment {
@@ -272,6 +258,7 @@ impl<D: Disk> AofDir<D> {
             kind: FileKind::Increment,
             start_offset: Some(start.offset),
             preamble: preamble.len() as u64,
+            has_checksums: kind != Increment::EndMarker,
         };
         let path = self.path(&segment.file);
         let file = self.disk.create(&path);
@@ -281,8 +268,15 @@ impl<D: Disk> AofDir<D> {
         written.map_err(|error| LogError::Io("write", path.clone(), error))?;
         // Make the preamble durable.
         file.sync()
-            .map_err(|error| LogError::Io("sync", path, error))?;
-        Ok((segment, file))
+            .map_err(|error| retriable_sync_error(path, error))?;
+        let mut batch = Batch::default();
+        batch.add(&preamble);
+        let current = Current::new(
+            file,
+            segment.preamble,
+            segment.has_checksums.then_some(batch),
+        );
+        Ok((segment, current))
     }
 
     /// Returns the first sequence number from `first` that overwrites no data, so files survive the loss of their
@@ -321,7 +315,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Opens the last increment for appending, creating the directory and the increment if needed. The caller must
-    /// already have truncated any partly written request at its end. Everything that was loaded is durable afterwards.
+    /// already have truncated any partly written request at its end. [`Log::prepare`] must follow.
     ///
     /// `manifest` is the result of [`Log::find`]; `end` is the replication stream position after loading.
     pub fn open(
@@ -335,11 +329,8 @@ impl<D: Disk> Log<D> {
         let created = disk.create_dir(dir);
         created.map_err(|error| LogError::Io("create", dir.to_owned(), error))?;
         let mut manifest = manifest.unwrap_or_default();
-        if manifest.files().next().is_some() {
-            aof_dir.sync_all(&manifest)?;
-        }
         if manifest.increments.is_empty() {
-            let (segment, _) = aof_dir.create_increment(&manifest, end, "")?;
+            let (segment, _) = aof_dir.create_increment(&manifest, end, Increment::Listed)?;
             manifest.increments.push(segment);
             aof_dir.write_manifest(&manifest)?;
         }
@@ -347,71 +338,26 @@ impl<D: Disk> Log<D> {
         let Some((last, before)) = manifest.increments.split_last() else {
             unreachable!("an increment was just created");
         };
-        let path = aof_dir.path(&last.file);
-        let file = disk.append(&path);
-        let file = file.map_err(|error| LogError::Io("open", path, error))?;
-        let length = aof_dir.length(last)?;
+        let current = aof_dir.open_increment(last)?;
         let closed_files_size = manifest.base.iter().chain(before);
         let closed_files_size = closed_files_size.map(|segment| aof_dir.length(segment));
         let closed_files_size = closed_files_size.sum::<Result<u64, _>>()?;
-        let mut log = Log {
+        Ok(Log {
             aof_dir,
             manifest,
-            file: Arc::new(file),
-            length,
+            current,
             closed_files_size,
-            is_dirty: false,
+            preparation: Some(Preparation {
+                end,
+                has_failed: false,
+            }),
             awaits_base: false,
-        };
-        log.remove_history()?;
-        Ok(log)
-    }
-
-    /// Appends `bytes`. If the disk fills up, `Ok(Err(..))` reports how many were written, and the caller may retry the
-    /// rest. If the node restarts before then, it truncates the partial request.
-    ///
-    /// # Errors
-    /// The file is in an unknown state, and the node must stop.
-    pub fn append(&mut self, bytes: &[u8]) -> Result<Result<(), PartialAppend>, LogError> {
-        let before = self.length;
-        for chunk in bytes.chunks(WRITE_CHUNK) {
-            if let Err(error) = self.file.write_all(chunk) {
-                let truncated = self.file.set_len(self.length);
-                truncated.map_err(|truncate_error| {
-                    LogError::Io("truncate", self.path(), truncate_error)
-                })?;
-                let appended = (self.length - before) as usize;
-                return Ok(Err(PartialAppend { appended, error }));
-            }
-            self.length += chunk.len() as u64;
-            self.is_dirty = true;
-        }
-        Ok(Ok(()))
-    }
-
-    /// Fsyncs everything appended so far. After an error the node must stop: the kernel may have dropped the dirty
-    /// pages and would report success on a retry.
-    pub fn sync(&mut self) -> Result<(), LogError> {
-        if !self.is_dirty {
-            return Ok(());
-        }
-        let result = self.file.sync();
-        result.map_err(|error| LogError::Io("sync", self.path(), error))?;
-        self.is_dirty = false;
-        Ok(())
-    }
-
-    /// Returns a handle with which another thread can fsync the increment while appends continue.
-    pub fn syncer(&self) -> Syncer<D::File> {
-        Syncer {
-            file: self.file.clone(),
-            path: self.path(),
-        }
+        })
     }
 
     /// Returns the total size of the base and the increments in bytes.
     pub fn size(&self) -> u64 {
-        self.closed_files_size + self.length
+        self.closed_files_size + self.current.length
     }
 
     /// Returns the size of the base file in bytes, or 0 if there is none.
@@ -442,8 +388,8 @@ impl<D: Disk> Log<D> {
         Log::finish_discard(disk, dir, name)?;
         let old = Log::find(disk, dir, name)?.unwrap_or_default();
         let aof_dir = AofDir::new(disk, dir, name);
-        let (segment, file) = aof_dir.create_increment(&old, start, UNLISTED)?;
-        let (first_increment, length) = (segment.seq, segment.preamble);
+        let (segment, current) = aof_dir.create_increment(&old, start, Increment::Unlisted)?;
+        let first_increment = segment.seq;
         let manifest = Manifest {
             increments: vec![segment],
             history: old.retired(),
@@ -452,10 +398,9 @@ impl<D: Disk> Log<D> {
         let log = Log {
             aof_dir,
             manifest,
-            file: Arc::new(file),
-            length,
+            current,
             closed_files_size: 0,
-            is_dirty: false,
+            preparation: None,
             awaits_base: true,
         };
         let rewrite = log.rewrite(first_increment, format);

@@ -1,10 +1,11 @@
 //! AOF operations for replication: recording replication IDs, truncating, and replacing the dataset.
 
+use std::io::Read;
 use std::path::Path;
-use std::sync::Arc;
 
-use super::super::manifest::{Coverage, FileKind, IdSpan, Manifest, Segment};
-use super::{BaseFormat, Log, LogError, StartPosition};
+use super::super::checksums::Place;
+use super::super::manifest::{Coverage, FileKind, IdSpan, KnownSnapshot, Manifest, Segment};
+use super::{BaseFormat, Increment, Log, LogError, StartPosition};
 use crate::formats::disk::Disk;
 
 impl<D: Disk> Log<D> {
@@ -30,10 +31,20 @@ impl<D: Disk> Log<D> {
         })
     }
 
+    /// Records the snapshot file next to the AOF. After an error, the next change of the manifest records it.
+    pub fn set_snapshot(&mut self, snapshot: Option<KnownSnapshot>) -> Result<(), LogError> {
+        if self.manifest.snapshot == snapshot {
+            return Ok(());
+        }
+        self.manifest.snapshot = snapshot;
+        self.commit(self.manifest.clone())
+    }
+
     /// Returns the replication offset after the last byte, unless another server created the current increment.
     pub fn end_offset(&self) -> Option<u64> {
         let last = self.manifest.increments.last()?;
-        Some(last.start_offset? + self.length.saturating_sub(last.preamble))
+        let plain = self.current.length - self.current.annotation_bytes;
+        Some(last.start_offset? + plain.saturating_sub(last.preamble))
     }
 
     /// Returns the increment that contains `offset`, or `None` if the base is newer.
@@ -60,20 +71,36 @@ impl<D: Disk> Log<D> {
             ..it
         });
         manifest.history.extend(later);
+        if let Some(snapshot) = &mut manifest.snapshot {
+            snapshot.offset = snapshot.offset.min(offset);
+        }
         if manifest != self.manifest {
             self.aof_dir.write_manifest(&manifest)?;
         }
         let path = self.aof_dir.path(&last.file);
-        let length = offset - last.start_offset.unwrap_or(offset) + last.preamble;
+        let mut length = offset - last.start_offset.unwrap_or(offset) + last.preamble;
         let failed = |error| LogError::Io("truncate", path.clone(), error);
+        if last.has_checksums {
+            let (mut file, mut place) = (
+                self.aof_dir.disk.read(&path).map_err(failed)?,
+                Place::default(),
+            );
+            let advanced = place.advance_to(length, |into, _| file.read_exact(into), |_| {});
+            advanced.map_err(failed)?;
+            length = place.position();
+        }
         self.aof_dir.disk.truncate(&path, length).map_err(failed)?;
-        let file = self.aof_dir.disk.append(&path).map_err(failed)?;
+        let current = self.aof_dir.open_increment(&last)?;
         let size = manifest
             .files()
             .map(|it| self.aof_dir.length(it))
             .sum::<Result<u64, _>>()?;
         (self.manifest, self.closed_files_size) = (manifest, size - length);
-        (self.file, self.length, self.is_dirty) = (Arc::new(file), length, true);
+        self.current = current;
+        if self.current.batch.is_some_and(|batch| !batch.is_empty()) {
+            // The rest of the last batch needs a new checksum. If that does not fit, the next one covers it.
+            let _partial = self.append(&[])?;
+        }
         self.sync()
     }
 
@@ -95,11 +122,13 @@ impl<D: Disk> Log<D> {
             kind: FileKind::Base,
             start_offset: None,
             preamble: 0,
+            has_checksums: false,
         };
         let path = self.aof_dir.path(&segment.file);
         let dir = self.aof_dir.open_dir()?;
-        let (increment, file) = self.aof_dir.create_increment(&self.manifest, start, "")?;
-        let length = increment.preamble;
+        let (increment, current) =
+            self.aof_dir
+                .create_increment(&self.manifest, start, Increment::Listed)?;
         self.aof_dir.share_like_manifest(base)?;
         let renamed = self.aof_dir.disk.rename(base, &path);
         renamed.map_err(|error| LogError::Io("rename", base.to_owned(), error))?;
@@ -112,6 +141,10 @@ impl<D: Disk> Log<D> {
             id_spans,
             coverage: self.manifest.coverage.clone(),
             starts_empty: false,
+            snapshot: self.manifest.snapshot.clone().map(|it| KnownSnapshot {
+                offset: start.offset,
+                ..it
+            }),
         };
         let sealed_size = self.aof_dir.length(&segment);
         let written = sealed_size.and_then(|sealed_size| {
@@ -124,17 +157,16 @@ impl<D: Disk> Log<D> {
             restored.map_err(|error| LogError::Io("rename", path, error))?;
         }
         self.closed_files_size = written?;
-        (self.file, self.length, self.is_dirty) = (Arc::new(file), length, false);
+        (self.current, self.preparation) = (current, None);
         Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io::Read;
-
     use super::*;
     use crate::Rng;
+    use crate::formats::aof::{Scan, Verdict};
     use crate::formats::disk::{CrashDisk, DiskFile};
 
     const DIR: &str = "/data/appendonlydir";
@@ -169,7 +201,21 @@ mod tests {
             let read = file.and_then(|mut file| file.read_to_string(&mut text));
             read.expect("a file");
         }
-        text
+        // Each of these files has at most one batch.
+        text.split("#CRC:").next().unwrap_or_default().to_owned()
+    }
+
+    #[test]
+    fn truncation_counts_no_annotations_and_renews_the_checksum() {
+        let disk = CrashDisk::default();
+        let mut log = open(&disk);
+        append(&mut log, SELECT.as_bytes());
+        append(&mut log, SELECT.repeat(2).as_bytes());
+        let offset = 2 * SELECT.len() as u64;
+        log.truncate(offset).expect("truncated");
+        assert_eq!(open(&disk).end_offset(), Some(offset));
+        let (_, verdict) = Scan::of(|| disk.read(&log.path())).expect("a file");
+        assert_eq!(verdict, Verdict::Verified);
     }
 
     #[test]

@@ -1,9 +1,7 @@
 //! AOF rewrite: replaces the accumulated files with a snapshot.
 
-use std::sync::Arc;
-
 use super::super::manifest::{FileKind, Segment};
-use super::{BaseFormat, Log, LogError, Rewrite, StartPosition, UNLISTED};
+use super::{BaseFormat, Increment, Log, LogError, Rewrite, StartPosition, UNLISTED};
 use crate::formats::disk::Disk;
 
 impl<D: Disk> Log<D> {
@@ -19,6 +17,19 @@ impl<D: Disk> Log<D> {
 
     /// Switches to a new increment, keeping the earlier files. Returns its sequence number.
     pub fn begin_increment(&mut self, start: StartPosition) -> Result<u64, LogError> {
+        let kind = if self.awaits_base {
+            Increment::Unlisted
+        } else {
+            Increment::Listed
+        };
+        self.switch_to(start, kind)
+    }
+
+    pub(super) fn switch_to(
+        &mut self,
+        start: StartPosition,
+        kind: Increment,
+    ) -> Result<u64, LogError> {
         // A gap or an overlap would give every later write a wrong replication offset.
         assert!(
             self.end_offset().is_none_or(|end| end == start.offset),
@@ -27,16 +38,13 @@ impl<D: Disk> Log<D> {
             start.offset
         );
         self.sync()?;
-        let suffix = if self.awaits_base { UNLISTED } else { "" };
-        let (segment, file) = self
-            .aof_dir
-            .create_increment(&self.manifest, start, suffix)?;
-        let (seq, length) = (segment.seq, segment.preamble);
+        let (segment, current) = self.aof_dir.create_increment(&self.manifest, start, kind)?;
+        let seq = segment.seq;
         let mut manifest = self.manifest.clone();
         manifest.increments.push(segment);
         self.commit(manifest)?;
-        self.file = Arc::new(file);
-        self.closed_files_size += std::mem::replace(&mut self.length, length);
+        self.closed_files_size += self.current.length;
+        self.current = current;
         Ok(seq)
     }
 
@@ -55,6 +63,7 @@ impl<D: Disk> Log<D> {
             kind: FileKind::Base,
             start_offset: None,
             preamble: 0,
+            has_checksums: false,
         };
         let path = self.aof_dir.path(&base.file);
         let result = self.install_base(rewrite, base);
@@ -102,7 +111,7 @@ impl<D: Disk> Log<D> {
             total_size += self.aof_dir.length(segment)?;
         }
         self.commit(manifest)?;
-        self.closed_files_size = total_size - self.length;
+        self.closed_files_size = total_size - self.current.length;
         Ok(())
     }
 

@@ -1,6 +1,8 @@
 //! Tests the AOF directory under power loss and disk errors. An "increment" is an incremental AOF file.
 
+use super::super::checksums::{Scan, Verdict};
 use super::super::read::{RequestReader, Tail};
+use super::append::WRITE_CHUNK;
 use super::*;
 use crate::Rng;
 use crate::formats::disk::CrashDisk;
@@ -37,6 +39,13 @@ fn recover(disk: &CrashDisk) -> (Vec<u64>, Log<CrashDisk>) {
         }
         for (i, segment) in manifest.increments.iter().enumerate() {
             let is_last = i + 1 == manifest.increments.len();
+            let (scan, verdict) = Scan::of(|| disk.read(&path(segment))).expect("an increment");
+            assert_ne!(verdict, Verdict::Damaged);
+            if verdict == Verdict::Holes {
+                assert!(is_last, "only the last file may have holes");
+                disk.truncate(&path(segment), scan.verified_len())
+                    .expect("truncate holes");
+            }
             let file = disk.read(&path(segment)).expect("an increment");
             let mut requests = RequestReader::new(file, 0);
             let tail = loop {
@@ -58,7 +67,7 @@ fn recover(disk: &CrashDisk) -> (Vec<u64>, Log<CrashDisk>) {
             }
         }
     }
-    let log = Log::open(
+    let mut log = Log::open(
         disk,
         Path::new(DIR),
         NAME,
@@ -66,6 +75,7 @@ fn recover(disk: &CrashDisk) -> (Vec<u64>, Log<CrashDisk>) {
         StartPosition::default(),
     )
     .expect("open AOF");
+    log.prepare().expect("prepare AOF");
     (numbers, log)
 }
 
@@ -276,7 +286,8 @@ fn rewrite_leaves_one_base_and_one_increment() {
     assert_eq!(
         model.log.manifest().to_text(),
         "file appendonly.aof.1.base.rdb seq 1 type b\n\
-         file appendonly.aof.2.incr.aof seq 2 type i startoffset 55\n"
+         file appendonly.aof.2.incr.aof seq 2 type i startoffset 55 checksums crc32c\n\
+         #behind\n"
     );
     assert_eq!(model.log.size(), 10);
     assert!(!disk.exists(&Path::new(DIR).join("appendonly.aof.1.incr.aof")));
@@ -312,4 +323,39 @@ fn opening_makes_the_loaded_writes_durable() {
         let disk = disk.after_power_loss(&mut Rng::new(seed));
         assert_eq!(recover(&disk).0, [1], "seed {seed}");
     }
+}
+
+#[test]
+fn a_closed_aof_continues_in_its_last_file() {
+    let (disk, dir) = (CrashDisk::default(), Path::new(DIR));
+    let (_, mut log) = recover(&disk);
+    log.append(&request(1)).expect("open").expect("space");
+    let end = StartPosition { offset: 11, db: 3 };
+    log.close(end).expect("closed");
+    let mut manifest = Log::find(&disk, dir, NAME)
+        .expect("valid")
+        .expect("a manifest");
+    assert_eq!(Log::take_end_marker(&disk, dir, &mut manifest), Some(11));
+    let mut log = Log::open(&disk, dir, NAME, Some(manifest), end).expect("open AOF");
+    disk.set_free_space(Some(0));
+    assert!(!log.prepare().expect_err("no space").is_fatal());
+    disk.set_free_space(None);
+    log.prepare().expect("prepare AOF");
+    log.append(&request(2)).expect("open").expect("space");
+    let (numbers, log) = recover(&disk);
+    assert_eq!((numbers, log.end_offset()), (vec![1, 2], Some(22)));
+    assert_eq!(log.manifest().increments.len(), 1);
+}
+
+#[test]
+fn after_a_failed_fsync_only_writing_again_makes_the_aof_durable() {
+    let disk = CrashDisk::default();
+    let (_, mut log) = recover(&disk);
+    log.append(&request(1)).expect("open").expect("space");
+    let attempt = log.syncer();
+    assert!(log.retry_sync(&attempt));
+    log.sync().expect_err("a second fsync would skip the pages");
+    log.prepare().expect("prepare AOF");
+    assert!(!log.retry_sync(&attempt), "the bytes count as durable");
+    assert_eq!(recover(&disk.after_power_loss(&mut Rng::new(1))).0, [1]);
 }

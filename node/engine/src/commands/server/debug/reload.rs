@@ -13,6 +13,7 @@ use tracing::{error, info};
 
 use crate::commands::server::persistence::require_dataset;
 use crate::commands::{CommandResult, NodeCall};
+use crate::node::effects::{Effect, PersistenceRequest};
 use crate::node::file_locks::DataFile;
 use crate::registries::KeyChange;
 use crate::scripting::functions::RestorePolicy;
@@ -93,7 +94,10 @@ fn save(call: &NodeCall<'_>) -> io::Result<()> {
     }
     let file = writer.finish()?.into_inner()?;
     file.sync()?;
-    RealDisk.rename(temporary, name)
+    RealDisk.rename(temporary, name)?;
+    let note = Effect::Persistence(PersistenceRequest::NoteSnapshot);
+    call.services.effects().emit(note);
+    Ok(())
 }
 
 /// Loads the RDB file. Validates all of it before deleting any keys.

@@ -374,7 +374,7 @@ impl Core {
         }
     }
 
-    fn clear_databases(&mut self) {
+    pub(in crate::execution) fn clear_databases(&mut self) {
         let empty = self.node.empty_databases(self.keyspace.rng.bits());
         self.replace_databases(empty);
     }

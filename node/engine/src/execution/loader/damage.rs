@@ -1,0 +1,131 @@
+//! Verifies the checksums of a file before its commands run, and moves a member's damaged files aside.
+
+use std::fs;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use almandine_catalog::params::Params;
+use almandine_cluster::planted::Bug;
+use almandine_resources::moment::now_ms;
+use almandine_storage::formats::aof::{LogError, ReadError, Scan, Verdict};
+use almandine_storage::formats::disk::{Disk, RealDisk, sync_parent};
+use almandine_storage::formats::rdb::DecodeError;
+use tracing::warn;
+
+use super::corrupt_tail::save_tail;
+use super::{Access, LoadError, Loader};
+
+impl Loader {
+    /// Verifies a file with checksums, and limits the reading to its intact part if the rest may be removed.
+    pub(super) fn verify(&mut self, path: &Path, preamble: u64) -> Result<(), LoadError> {
+        let io_error = |error| LoadError::File(path.to_owned(), ReadError::Io(error));
+        let limit = self.read_limit;
+        let (scan, verdict) =
+            Scan::of(|| Ok(RealDisk.read(path)?.take(limit))).map_err(io_error)?;
+        let offset = scan.verified_len();
+        self.has_unverified_end = verdict == Verdict::Unverified && scan.plain_len() > preamble;
+        // Every file but the last was fsynced before the next one started, and so was the last at a clean stop.
+        let may_have_holes = self.files.is_empty() && self.closed_at.is_none();
+        match verdict {
+            Verdict::Verified | Verdict::Unverified => return Ok(()),
+            _ if Bug::IgnoredChecksum.is_planted() => return Ok(()),
+            Verdict::Holes if may_have_holes => self.remove_holes(path, offset)?,
+            Verdict::Holes | Verdict::Damaged => {
+                if !self.remove_corrupt_tail(path, offset)? {
+                    let reason = "the next commands do not match their checksum";
+                    return Err(LoadError::File(
+                        path.to_owned(),
+                        ReadError::Format { offset, reason },
+                    ));
+                }
+            }
+        }
+        self.read_limit = offset;
+        Ok(())
+    }
+
+    /// Removes writes that a power loss has left with unwritten sectors. A disk that zeroes the sectors of the very last
+    /// write leaves the same bytes, so they are saved first.
+    fn remove_holes(&mut self, path: &Path, valid_len: u64) -> Result<(), LoadError> {
+        self.check_truncation(path, valid_len)?;
+        // In that case the node has confirmed them, so a member must compare its offset with another's.
+        self.has_unverified_end = true;
+        let io_error = |error| LoadError::File(path.to_owned(), ReadError::Io(error));
+        let length = RealDisk.length(path).map_err(io_error)?;
+        self.torn_bytes = length.min(self.read_limit).saturating_sub(valid_len);
+        if self.access == Access::ReadOnly {
+            return Ok(());
+        }
+        // The volume may be full, and a lack of space for this copy must not keep the node from starting.
+        let saved = match save_tail(path, valid_len, self.now_ms) {
+            Ok(saved) => saved.display().to_string(),
+            Err(error) => format!("nowhere ({error})"),
+        };
+        warn!(
+            file = %path.display(),
+            bytes = self.torn_bytes,
+            saved,
+            "The AOF ends with an incomplete command; truncating it to {valid_len} bytes"
+        );
+        RealDisk.truncate(path, valid_len).map_err(io_error)
+    }
+}
+
+impl LoadError {
+    /// Returns the file that has changed since it was written. Returns `None` for the other errors, such as those that
+    /// another configuration or release would avoid.
+    pub fn damaged_file(&self) -> Option<&Path> {
+        match self {
+            LoadError::Aof(LogError::Manifest(path, _) | LogError::Missing(path))
+            | LoadError::File(path, ReadError::Format { .. })
+            | LoadError::Torn(path, ..) => Some(path),
+            LoadError::Snapshot(path, error) => {
+                let is_intact = matches!(
+                    error.cause,
+                    DecodeError::Io(_)
+                        | DecodeError::Version(_)
+                        | DecodeError::Unsupported(_)
+                        | DecodeError::UnknownType(_)
+                );
+                (!is_intact).then_some(path)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Moves the `damaged` snapshot, or all files of the damaged AOF, to a new directory next to them, and returns that.
+///
+/// # Errors
+/// Returns the first I/O error.
+pub fn set_aside(damaged: &Path, params: &Params) -> io::Result<PathBuf> {
+    let (dir, files) = match damaged.starts_with(&params.appenddirname) {
+        true => (Path::new(&params.appenddirname), aof_files(params)?),
+        false => (Path::new("."), vec![damaged.display().to_string()]),
+    };
+    let target = dir.join(format!("damaged-{}", now_ms()));
+    RealDisk.create_dir(&target)?;
+    for file in files {
+        RealDisk.rename(&dir.join(&file), &target.join(&file))?;
+        sync_parent(&target.join(&file))?;
+        sync_parent(&target)?;
+    }
+    Ok(target)
+}
+
+/// Lists the AOF without reading its manifest. That comes first, so that a crash leaves no part that could be loaded.
+fn aof_files(params: &Params) -> io::Result<Vec<String>> {
+    let name = params.appendfilename.as_str();
+    let is_numbered = |rest: &str| {
+        let seq = rest.strip_prefix('.').and_then(|it| it.split_once('.'));
+        seq.is_some_and(|(seq, _)| seq.parse::<u64>().is_ok())
+    };
+    let mut files = vec![format!("{name}.manifest")];
+    for entry in fs::read_dir(&params.appenddirname)? {
+        let file = entry?.file_name().to_string_lossy().into_owned();
+        if file == name || file.strip_prefix(name).is_some_and(is_numbered) {
+            files.push(file);
+        }
+    }
+    Ok(files)
+}

@@ -168,10 +168,10 @@ simulations! {
             ("EndlessWait", "contract --only outage/witness/snapshots/async", "does not serve"),
             ("ShortGrant", "contract --regions --only force/group/none/async", "have served at the same time"),
             ("IgnoredRegionDelay", "contract --regions --only loss/group/none/async", "the other region has served after"),
-            ("UnsyncedDefault", "promise --only powercut/standalone --count 3", "not linearizable"),
+            ("UnsyncedDefault", "promise --only powercut/standalone --count 3", "writes are lost"),
             ("DistrustedAof", "promise --only losthost/witness --count 8", "does not serve"),
-            ("FlagChoosesFiles", "promise --only aofoff/standalone --count 3", "not linearizable"),
-            ("IgnoredChecksum", "promise --only damageddisk/standalone --count 8", "keys are not as promised"),
+            ("FlagChoosesFiles", "promise --only aofoff/standalone --count 3", "writes are lost"),
+            ("IgnoredChecksum", "promise --only damageddisk/standalone --count 8", "has a Flipped"),
         ] {
             // Under one seed, a timer can fire within the few milliseconds in which a crash exposes this bug.
             let seeds = if bug == "UnrecordedResync" { 5 } else { 1 };

@@ -23,6 +23,8 @@ enum Kind {
     FlippedPayload,
     FlippedBit,
     ZeroedBlock,
+    /// The last block of the file.
+    ZeroedEnd,
 }
 
 pub(super) struct Damage {
@@ -35,22 +37,31 @@ pub(super) struct Damage {
 
 impl Damage {
     /// Damages one of the files in the manifest of a stopped node.
-    pub(super) fn inflict(host: &Host, rng: &mut Rng) -> io::Result<Damage> {
+    pub(super) fn inflict(host: &Host, is_only_copy: bool, rng: &mut Rng) -> io::Result<Damage> {
         let (path, original) = choose_file(host, rng)?;
         let payloads = Vec::from_iter(memmem::find_iter(&original, PAYLOAD));
-        let kinds = [Kind::FlippedBit, Kind::ZeroedBlock, Kind::FlippedPayload];
-        let kind = choose(rng, &kinds[..if payloads.is_empty() { 2 } else { 3 }]);
         let at = rng.below(original.len());
+        let mut kinds = vec![Kind::FlippedBit];
+        kinds.extend((!payloads.is_empty()).then_some(Kind::FlippedPayload));
+        // Zeros in the last writes look like a power cut during them. Only a second copy can tell the difference.
+        if !is_only_copy {
+            kinds.extend([Kind::ZeroedBlock, Kind::ZeroedEnd]);
+        } else if at + 3 * BLOCK < original.len() {
+            kinds.push(Kind::ZeroedBlock);
+        }
+        let zeros_at = |at: usize| {
+            let start = at - at % BLOCK;
+            (start, vec![0; BLOCK.min(original.len() - start)])
+        };
+        let kind = choose(rng, &kinds);
         let (start, bytes) = match kind {
             Kind::FlippedPayload => {
                 let at = choose(rng, &payloads);
                 (at, vec![original[at] ^ 1])
             }
             Kind::FlippedBit => (at, vec![original[at] ^ (1 << rng.below(8))]),
-            Kind::ZeroedBlock => {
-                let start = at - at % BLOCK;
-                (start, vec![0; BLOCK.min(original.len() - start)])
-            }
+            Kind::ZeroedBlock => zeros_at(at),
+            Kind::ZeroedEnd => zeros_at(original.len() - 1),
         };
         let damage = Damage {
             kind,

@@ -76,7 +76,7 @@ impl Run {
         choose(&mut self.rng, &[any, self.stage.primary().unwrap_or(any)])
     }
 
-    /// Returns no node, all nodes, or any set of them.
+    /// Returns each node with the same probability, which is one of `percentages`.
     fn choose_nodes(&mut self, mut nodes: Vec<usize>, percentages: &[usize]) -> Vec<usize> {
         let percentage = choose(&mut self.rng, percentages);
         nodes.retain(|_| self.rng.below(100) < percentage);
@@ -176,24 +176,28 @@ impl Run {
 
     /// Acts as the operator of a pair, whose quorum has ended with the loss of one node.
     fn force(&mut self, survivor: usize) -> Done {
-        self.note(survivor, "gets almandine failover");
+        // `failover` leaves a shard alone that serves.
+        let is_serving = self.stage.serves_within(Duration::from_millis(500));
+        let tool = if is_serving { "recover" } else { "failover" };
+        self.note(survivor, &format!("gets almandine {tool}"));
         let port = self.stage.host(survivor).port;
-        let code = (self.stage.trial).exit_code_of(&["failover", "--yes"], port)?;
+        let code = (self.stage.trial).exit_code_of(&[tool, "--yes"], port)?;
         if code != 0 {
-            return Err(format!("failover has exited with {code}"));
+            return Err(format!("{tool} has exited with {code}"));
         }
         self.stage.expect_service(self.stage.recovery())
     }
 
     fn damage(&mut self, node: usize, presence: &mut Presence) -> Done {
-        let damage = Damage::inflict(self.stage.host(node), &mut self.rng);
+        let is_only_copy = self.stage.layout == Layout::Standalone;
+        let damage = Damage::inflict(self.stage.host(node), is_only_copy, &mut self.rng);
         let damage = damage.map_err(|error| format!("cannot damage the AOF: {error}"))?;
         self.note(node, &format!("has a {damage}"));
-        if self.stage.layout != Layout::Standalone {
+        if !is_only_copy {
             presence.incomplete.insert(node);
             return Ok(());
         }
-        // The only copy is damaged. The node either refuses to start and changes nothing, or has every write.
+        // The node either refuses to start and changes nothing, or has every write.
         self.start(vec![node]);
         self.await_exit(node, Duration::from_secs(1));
         if self.stage.host(node).exit_code().is_some_and(|it| it != 0) {

@@ -25,6 +25,8 @@ pub struct Availability {
     pub lacks_primary: bool,
     /// Whether this primary refuses writes because its replicas, though running, cannot reach it.
     pub is_isolated: bool,
+    /// Whether this primary of a pair cannot continue alone, because its replica may have logged its own promotion.
+    pub has_open_handover: bool,
     /// Whether this node is loading, or has no complete dataset of its shard.
     pub lacks_data: bool,
     /// Whether a primary of this site has found that the standby could not take over.

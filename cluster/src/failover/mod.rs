@@ -243,6 +243,7 @@ impl Failover {
                 .is_some_and(|(shard, _)| !is_served(shard)),
             is_isolated: own.impairment == Some(Impairment::Isolated)
                 && self.primary.lacks_min_insync(),
+            has_open_handover: self.primary.has_open_handover(),
             lacks_data: !local.data().is_some_and(|data| data.is_complete),
             has_unfit_standby: self.standings.knows_of_unfit_standby(local),
             home_wait: self.primary.home_wait(),

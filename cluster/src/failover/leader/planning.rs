@@ -60,7 +60,7 @@ impl Leader {
         if let Some(leader) = view.leader.filter(|&it| it != cx.local.id())
             && misses_replica(cx)
         {
-            let message = Message::WriteQuorum(cx.local.settings().write_quorum());
+            let message = Message::WriteQuorum(cx.local.write_quorum(cx.local.id()));
             cx.local.send(leader, message);
         }
         if !self.planning.prepare(&topology, cx.local, now.ms) {
@@ -141,7 +141,6 @@ impl Planning {
         self.starting_since = starting.map(|&node| (node, since(node))).collect();
         let starting = &self.starting_since;
         let quorums = &self.write_quorums;
-        let own_quorum = cx.local.settings().write_quorum();
         planner::plan(topology, goal, now.unix_ms, |node| NodeFacts {
             health: failed.get(&node).map_or_else(
                 || self.health_of(node, cx),
@@ -155,7 +154,10 @@ impl Planning {
             is_saving: is_healthy_replica(node, cx) && cx.status_of(node).has_keys_at_risk,
             starting_ms: starting.get(&node).map_or(0, |since| now.ms - since),
             // Only a primary that misses a replica reports its own.
-            write_quorum: quorums.get(&node).copied().unwrap_or(own_quorum),
+            write_quorum: quorums
+                .get(&node)
+                .copied()
+                .unwrap_or_else(|| cx.local.write_quorum(node)),
             is_promotable: cx.reported_data(node).is_some_and(|data| data.is_fit()),
         })
     }

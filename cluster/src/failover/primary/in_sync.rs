@@ -13,7 +13,8 @@
 //!
 //! - The last replica leaves the set only when a write waits for it. Until then it could still take over.
 //! - The primary of a pair continues without its replica although it cannot commit the removal, because nothing is
-//!   promoted there without its vote or an operator's FORCE. It proposes the removal when the replica returns.
+//!   promoted there without its vote or an operator's FORCE. It proposes the removal when the replica returns. An
+//!   interrupted [`Handover`] rules this out.
 //!
 //! A replica does not join while it reports an impairment or waits for its [`Readmission`], unless writes are refused
 //! without it.
@@ -102,6 +103,7 @@ struct ShardSyncState {
     lags: Lags,
     /// The replicas that the primary of a pair has stopped waiting for, although they may still be in the set.
     left_behind: BTreeSet<NodeId>,
+    handover: Handover,
     joining: Option<Joining>,
     proposed: Option<Proposed>,
     /// The shard revision for which a proposal from before the restart, or from the former primary, may be in flight.
@@ -109,6 +111,16 @@ struct ShardSyncState {
     readmission: Readmission,
     /// The last replica whose attempt to join has failed. The next one in order gets the next turn.
     failed_last: Option<NodeId>,
+}
+
+/// Whether the replica of a pair may have its own promotion in its log, where this primary cannot see it. It would commit
+/// that on its return, so the primary must not acknowledge writes without it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Handover {
+    None,
+    Running,
+    /// It has ended at this revision without a promotion. The commit of any later one proves that none is pending.
+    Unsettled(u64),
 }
 
 /// A replica that replies already wait for, but that is not in the in-sync set yet.
@@ -180,6 +192,24 @@ impl InSyncTracker {
             mode: ModeChoice::new(ack_mode),
             ..InSyncTracker::default()
         }
+    }
+
+    /// Records whether this primary is offering its role to a replica, by a switchover or a step-down.
+    pub(super) fn track_handover(&mut self, is_running: bool, local: &LocalView) {
+        let (Some(state), Some((_, shard))) = (&mut self.state, local.member_shard()) else {
+            return;
+        };
+        let may_continue_alone = local.is_in_every_quorum() && local.health().syncs_writes;
+        state.handover = match state.handover {
+            _ if is_running && may_continue_alone => Handover::Running,
+            Handover::Running => Handover::Unsettled(shard.revision),
+            Handover::Unsettled(revision) if revision == shard.revision => state.handover,
+            Handover::Unsettled(_) | Handover::None => Handover::None,
+        };
+    }
+
+    pub(super) fn has_open_handover(&self) -> bool {
+        (self.state.as_ref()).is_some_and(|state| state.handover != Handover::None)
     }
 
     /// Whether a member of the in-sync set may lack acknowledged writes.
@@ -336,7 +366,7 @@ impl InSyncTracker {
         let is_durable = mode == AckMode::Durable;
         let may_be_only_copy = is_durable && min_insync == 1 && cx.local.health().syncs_writes;
         let is_alone = may_be_only_copy && cx.local.is_in_every_quorum() && !cx.reaches_quorum();
-        if is_alone && progress.has_unconfirmed_writes {
+        if is_alone && progress.has_unconfirmed_writes && state.handover == Handover::None {
             let members = topology.replicas(id).map(|(replica, _)| replica);
             let keeps_pace =
                 |it: &NodeId| replicas.contains(it) && progress.replicas.contains_key(it);
@@ -360,7 +390,8 @@ impl InSyncTracker {
             local.emit(Effect::Lagging(state.lagging.clone()));
         }
         let differs = mode != shard.ack_mode || replicas != shard.in_sync;
-        let is_due = differs || is_refused || state.must_await_all(mode);
+        let is_unsettled = is_durable && matches!(state.handover, Handover::Unsettled(_));
+        let is_due = differs || is_refused || is_unsettled || state.must_await_all(mode);
         // A proposal that cannot be committed would only delay the one that is due when the quorum returns.
         let is_futile = is_alone || detector.is_stranded(local);
         if is_due && !state.awaits_proposal(now) && !is_futile {
@@ -381,6 +412,7 @@ impl ShardSyncState {
             healthy: 0,
             lags: Lags::new(now),
             left_behind: BTreeSet::new(),
+            handover: Handover::None,
             joining: None,
             proposed: None,
             open_revision: None,

@@ -88,6 +88,8 @@ impl Primary {
     pub(super) fn update(&mut self, cx: &mut Context<'_>) -> bool {
         self.in_sync.minimum.update(cx);
         self.in_sync.update(cx.now, cx.local);
+        let is_handing_over = self.pause.is_some() || self.health.is_stepping_down();
+        self.in_sync.track_handover(is_handing_over, cx.local);
         self.staleness.update_role(cx.local);
         let mut claim_changed = self.update_lease(cx);
         if self.settle_incomplete_data(cx) {
@@ -123,6 +125,10 @@ impl Primary {
             self.in_sync.on_progress(progress, cx);
             self.staleness.on_progress(progress, cx);
         }
+    }
+
+    pub(super) fn has_open_handover(&self) -> bool {
+        self.in_sync.has_open_handover()
     }
 
     pub(super) fn lacks_min_insync(&self) -> bool {

@@ -14,7 +14,7 @@ impl ClusterView {
     }
 
     /// Whether this node, as the durable primary of a pair, would continue without its replica.
-    pub(crate) fn may_be_only_copy(&self, params: &Params) -> bool {
+    pub fn may_be_only_copy(&self, params: &Params) -> bool {
         self.min_insync == 1 && params.durability() == AofDurability::Synced
     }
 

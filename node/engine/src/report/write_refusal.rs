@@ -66,8 +66,10 @@ fn awaits_absent_replica(node: &Node, view: &ClusterView) -> bool {
         return false;
     };
     let detector = cluster.detector.get();
+    let continues_alone =
+        view.may_be_only_copy(&node.params()) && !detector.availability.has_open_handover;
     shard.ack_mode == AckMode::Durable
-        && !view.may_be_only_copy(&node.params())
+        && !continues_alone
         && !detector.has_quorum
         && shard.in_sync.iter().any(|&it| detector.is_absent(it, view))
 }

@@ -27,6 +27,11 @@ impl ShardActor {
             std::process::exit(1);
         };
         warn!(%error, cause, "The data files are damaged; waiting for a member of the shard that has a complete copy");
+        if may_have_continued_alone(&self.node) {
+            warn!(
+                "This primary may have acknowledged writes without its replica; to continue with the replica's data, run `almandine failover`"
+            );
+        }
         self.engine.with(|engine| engine.discard_loaded());
         self.await_complete_copy(damaged.to_owned(), ctx);
     }
@@ -68,15 +73,29 @@ fn other_copies(node: &Node) -> Vec<NodeId> {
     members.filter(|member| *member != view.myself).collect()
 }
 
+/// Whether this is the durable primary of a pair. Its replica stays in the in-sync set while it continues alone, so only
+/// the damaged files know whether that replica lacks writes.
+fn may_have_continued_alone(node: &Node) -> bool {
+    node.cluster.as_ref().is_some_and(|cluster| {
+        let view = cluster.cluster_view();
+        view.voters.voters.len() <= 2
+            && view.topology.is_primary(view.myself)
+            && view.in_sync_count.is_some()
+            && view.may_be_only_copy(&node.params())
+    })
+}
+
 /// Whether a member that is, or may become, the primary reports complete data.
 fn has_complete_copy(node: &Node) -> bool {
     let Some(cluster) = &node.cluster else {
         return false;
     };
     let (view, detector) = (cluster.cluster_view(), cluster.detector.get());
+    let may_be_ahead = may_have_continued_alone(node);
     let is_eligible = |member: &NodeId| {
-        let shard = view.own_shard();
-        shard.is_some_and(|shard| shard.primary == *member || shard.may_promote(*member))
+        view.own_shard().is_some_and(|shard| {
+            shard.primary == *member || (shard.may_promote(*member) && !may_be_ahead)
+        })
     };
     let mut eligible = other_copies(node).into_iter().filter(is_eligible);
     eligible.any(|member| {

@@ -99,6 +99,32 @@ fn the_primary_of_a_pair_continues_alone_and_removes_its_replica_when_that_retur
 }
 
 #[test]
+fn the_primary_of_a_pair_does_not_continue_alone_after_an_interrupted_switchover() {
+    let mut fixture = settled(2, 0);
+    let message = Message::Switchover(SwitchoverMessage::Requested {
+        attempt: seq(1),
+        epoch: fixture.topology.shards()[&shard(0)].epoch,
+        offer: None,
+    });
+    fixture.handle(Event::Received {
+        from: node(1),
+        message,
+    });
+    assert!(fixture.failover.primary.is_pausing());
+    let lose_replica = |fixture: &mut Fixture| {
+        (fixture.is_linked, fixture.has_unconfirmed_writes) = ([false; 3], true);
+        fixture.run(10_000);
+        fixture.gate_effects.contains(&GateEffect::Await(vec![]))
+    };
+    assert!(!lose_replica(&mut fixture));
+
+    (fixture.is_linked[1], fixture.has_unconfirmed_writes) = (true, false);
+    fixture.settle();
+    assert_eq!(fixture.in_sync(), [1]);
+    assert!(lose_replica(&mut fixture), "no promotion was pending");
+}
+
+#[test]
 fn the_primary_of_a_pair_waits_for_its_replica_without_an_fsync_or_with_min_insync_2() {
     for (syncs_writes, min_insync) in [(false, 1), (true, 2)] {
         let mut fixture = settled(2, 0);

@@ -364,7 +364,10 @@ fn replicate_now(core: &mut Core) -> u64 {
         .flush(&core.node.journal, core.keyspace.changes.writes.as_mut());
     core.writer.carry_over(journalled);
     core.node.effects.emit(Effect::RequestAcks);
-    core.node.journal.offset()
+    let offset = core.node.journal.offset();
+    // A last replica that is down leaves the in-sync set only once something waits for it.
+    core.node.journal.record_awaited(offset);
+    offset
 }
 
 /// Returns the connected members that replicate from this node, with their offsets.

@@ -234,9 +234,13 @@ fn a_primary_that_drops_a_corrupt_tail_gives_way_to_a_replica_with_those_writes(
 
 #[test]
 fn a_damaged_primary_waits_for_a_complete_copy_and_then_resyncs() {
-    let (mut group, primary) = group(3, &DURABLE);
+    let (mut group, primary) = group(3, &[&DURABLE[..], &["--appendfsync", "always"]].concat());
     group.allow_warning("The data files are damaged");
     group.wait_for_reply(primary, "SET balance 1000", &Value::ok());
+    let record = group
+        .dir(primary)
+        .path("appendonlydir/appendonly.aof.synced");
+    group.wait("the record of fsyncs", |_| record.exists());
     let replicas = [1, 2].map(|step| group.node((primary + step) % 3).pid());
     let signal = |signal| {
         for pid in replicas {
@@ -265,7 +269,7 @@ fn a_damaged_primary_waits_for_a_complete_copy_and_then_resyncs() {
     // The restart returns only after loading, which needs the replicas.
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            let has_waited = wait_until(TIMEOUT, is_waiting) && !is_set_aside();
+            let has_waited = wait_until(TIMEOUT, is_waiting) && !is_set_aside() && !record.exists();
             signal(libc::SIGCONT);
             assert!(has_waited);
         });

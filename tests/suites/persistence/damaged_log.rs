@@ -230,3 +230,23 @@ fn commands_that_another_server_has_appended_are_loaded() {
         assert_eq!(start(&dir).expect("the node starts").0, 5);
     }
 }
+
+#[test]
+fn a_blank_first_write_keeps_the_preamble_and_ends_the_record_of_fsyncs() {
+    const SELECT: &[u8] = b"*2\r\n$6\r\nSELECT\r\n$1\r\n5\r\n";
+    for next_sector in ["", "v\r\n#CRC:\r\n"] {
+        let dir = directory(|_, last| {
+            *last = SELECT.to_vec();
+            last.resize(512, 0);
+            last.extend(next_sector.as_bytes());
+        });
+        let manifest =
+            format!("file {LAST} seq 2 type i startoffset 0 preamble 23 checksums crc32c\n");
+        fs::write(file(&dir, "appendonly.aof.manifest"), manifest).expect("a manifest");
+        let record = file(&dir, "appendonly.aof.synced");
+        fs::write(&record, "").expect("a record");
+        start(&dir).unwrap_or_else(|error| panic!("{error}"));
+        assert_eq!(fs::read(file(&dir, LAST)).expect("a file"), SELECT);
+        assert!(!record.exists());
+    }
+}

@@ -435,6 +435,11 @@ impl Node {
             .locally_durable_offset(self.params().durability())
     }
 
+    /// Returns the offset that this replica may confirm to a primary that waits for it.
+    pub fn confirmable_offset(&self) -> u64 {
+        self.journal.confirmable_offset(self.params().durability())
+    }
+
     /// Sets or clears the error with which writes are rejected for `cause`.
     pub fn set_write_error(&self, cause: PersistenceFailure, reason: Option<String>) {
         let mut reasons = self.write_errors.reasons.lock();

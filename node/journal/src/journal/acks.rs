@@ -210,6 +210,22 @@ impl Journal {
         })
     }
 
+    /// Records whether the AOF has yet to store the dataset of the last full resync.
+    pub fn set_resync_unstored(&self, is_unstored: bool) {
+        self.is_resync_unstored
+            .store(is_unstored, Ordering::Release);
+        self.wake_aof_waiters();
+    }
+
+    /// Returns the offset that a replica may confirm to a primary that waits for it.
+    pub fn confirmable_offset(&self, durability: AofDurability) -> u64 {
+        match durability == AofDurability::Synced && self.is_resync_unstored.load(Ordering::Acquire)
+        {
+            true => 0,
+            false => self.locally_durable_offset(durability),
+        }
+    }
+
     /// Returns the offset up to which this node's local copy satisfies `durability`.
     pub fn locally_durable_offset(&self, durability: AofDurability) -> u64 {
         let offset = self.offset();
@@ -357,6 +373,17 @@ mod tests {
             ReplyStatus::Pending,
             "written locally, still waiting for replicas"
         );
+    }
+
+    #[test]
+    fn a_replica_that_fsyncs_confirms_nothing_until_its_resync_is_stored() {
+        let journal = journal();
+        journal.push(b"12345");
+        journal.set_resync_unstored(true);
+        assert_eq!(journal.confirmable_offset(AofDurability::Synced), 0);
+        assert_eq!(journal.confirmable_offset(AofDurability::Written), 5);
+        journal.set_resync_unstored(false);
+        assert_eq!(journal.confirmable_offset(AofDurability::Synced), 5);
     }
 
     #[test]

@@ -64,6 +64,8 @@ pub struct Journal {
     forced_offset: AtomicU64,
     /// See [`Journal::require_fsync`].
     requires_fsync: AtomicBool,
+    /// Whether the AOF has yet to store the dataset of the last full resync.
+    is_resync_unstored: AtomicBool,
     /// Whether the AOF's disk has been full for so long that replies have stopped waiting for it.
     is_disk_full: AtomicBool,
     /// Offset written to the sockets of all caught-up replicas, or `u64::MAX` if there are none.
@@ -154,6 +156,7 @@ impl Journal {
             forces_fsync: AtomicBool::new(false),
             forced_offset: AtomicU64::new(0),
             requires_fsync: AtomicBool::new(false),
+            is_resync_unstored: AtomicBool::new(false),
             is_disk_full: AtomicBool::new(false),
             sent: AtomicU64::new(u64::MAX),
             confirmed: AtomicU64::new(u64::MAX),

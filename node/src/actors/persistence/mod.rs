@@ -85,7 +85,7 @@ const DISK_FULL_GRACE: Duration = Duration::from_millis(500);
 
 /// Writes the AOF and schedules snapshots.
 pub struct PersistenceActor {
-    /// Shared with [`DirectWriter`].
+    /// Shared with [`DirectWriter`] and `SnapshotFileActor`.
     state: Arc<Mutex<Persistence>>,
     /// Whether a timer will retry the appends that are held back.
     is_retry_scheduled: bool,
@@ -496,8 +496,9 @@ impl Actor for PersistenceActor {
         me.syncer = Some(SyncActor::start_in_arbiter(&thread, |_| syncer));
         let (shard, reply_to) = (me.shard.clone(), ctx.address().recipient());
         let thread = me.snapshot_thread.handle();
-        let (node, guard) = (me.node.clone(), guard());
-        let files = move |_: &mut Context<_>| SnapshotFileActor::new(node, shard, reply_to, guard);
+        let (node, state, guard) = (me.node.clone(), Arc::downgrade(&self.state), guard());
+        let files =
+            move |_: &mut Context<_>| SnapshotFileActor::new(node, shard, reply_to, state, guard);
         me.snapshot_files = Some(SnapshotFileActor::start_in_arbiter(&thread, files));
         ctx.run_later(saves::CHECK_INTERVAL, Self::tick);
         ctx.run_interval(SYNC_INTERVAL, |me, _| me.state().fsync_periodically());

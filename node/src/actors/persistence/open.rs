@@ -41,7 +41,7 @@ fn open(node: &Node, loaded: Recovered, is_complete: bool) -> Result<Log<RealDis
     let params = node.params();
     let (dir, name) = (Path::new(&params.appenddirname), &params.appendfilename);
     let mut manifest = loaded.manifest.unwrap_or_default();
-    let snapshot = known_snapshot(&params, node.journal.offset());
+    let snapshot = known_snapshot(&params.dbfilename, None, node.journal.offset());
     let is_unlisted = manifest.increments.is_empty();
     if is_unlisted {
         manifest.snapshot.clone_from(&snapshot);

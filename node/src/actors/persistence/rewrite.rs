@@ -102,7 +102,7 @@ impl Persistence {
         }
         let (mut aof, rewrite) = Log::start_fresh(&RealDisk, &dir, &name, start, format)?;
         aof.set_coverage(self.coverage())?;
-        aof.set_snapshot(known_snapshot(&params, start.offset))?;
+        aof.set_snapshot(known_snapshot(&params.dbfilename, None, start.offset))?;
         self.step(|machine| machine.aof_created(aof, purpose));
         // The new manifest has no replication IDs yet.
         self.saved_id_changes = None;
@@ -139,6 +139,7 @@ impl Persistence {
         }
         let size = aof.size();
         remove_obsolete_files(aof);
+        self.node.journal.set_resync_unstored(false);
         publish_files(&self.node, self.machine.files());
         self.release_space();
         info!(bytes = size, "Background AOF rewrite finished successfully");
@@ -192,19 +193,24 @@ impl Persistence {
         if let Some(lapse) = self.machine.lapse_mut() {
             lapse.record_snapshot(id, &self.node.params());
         }
-        self.note_snapshot();
     }
 
-    /// Records in the manifest that the AOF is at least as new as the snapshot file.
-    pub(super) fn note_snapshot(&mut self) {
-        let Some(aof) = self.machine.files_mut() else {
-            return;
+    /// Records in the manifest that the AOF is at least as new as the snapshot file `name`, and as the file `next` that is
+    /// about to replace it. After an error, the next change of the manifest records it.
+    pub(super) fn note_snapshot(&mut self, name: &str, next: Option<&Path>) -> io::Result<()> {
+        // A save under another name, such as a manual backup, leaves the recorded file as it is.
+        let is_of_aof = |aof: &&mut Log<RealDisk>| {
+            let known = aof.manifest().snapshot.as_ref();
+            known.is_none_or(|it| it.name == name)
         };
-        let snapshot = known_snapshot(&self.node.params(), self.node.journal.offset());
-        if let Err(error) = aof.set_snapshot(snapshot)
-            && error.is_fatal()
-        {
-            fatal(&error);
+        let Some(aof) = self.machine.files_mut().filter(is_of_aof) else {
+            return Ok(());
+        };
+        match aof.set_snapshot(known_snapshot(name, next, self.node.journal.offset())) {
+            Ok(()) => Ok(()),
+            Err(error) if error.is_fatal() => fatal(&error),
+            Err(LogError::Io(_, _, cause)) => Err(cause),
+            Err(error) => Err(io::Error::other(error)),
         }
     }
 

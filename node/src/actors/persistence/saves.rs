@@ -209,7 +209,10 @@ impl Handler<Execute> for PersistenceActor {
         let me = &mut *self.state();
         match request {
             PersistenceRequest::Reconfigure => me.reconfigure(),
-            PersistenceRequest::NoteSnapshot => me.note_snapshot(),
+            PersistenceRequest::NoteSnapshot => {
+                let params = me.node.params();
+                let _ = me.note_snapshot(&params.dbfilename, None);
+            }
             PersistenceRequest::Fsync => me.start_fsync(),
             PersistenceRequest::Reload { client } => {
                 me.write_pending();

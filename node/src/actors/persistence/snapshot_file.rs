@@ -7,7 +7,7 @@
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, Weak};
 
 use actix::{Actor, Addr, AsyncContext, Context, Handler, Message, Recipient};
 use almandine_cluster::planted::Bug;
@@ -18,6 +18,7 @@ use almandine_engine::node::file_locks::DataFile;
 use almandine_storage::formats::disk::{Disk, DiskDir, DiskFile, RealDisk, parent};
 use tracing::warn;
 
+use super::Persistence;
 use super::messages::{EmptySnapshotWritten, SnapshotWritten};
 use super::saves::temporary_snapshot;
 use super::write_behind::WriteBehind;
@@ -62,6 +63,8 @@ pub(super) struct SnapshotFileActor {
     node: Arc<Node>,
     shard: Addr<ShardActor>,
     reply_to: Recipient<SnapshotWritten>,
+    /// The owner of the manifest.
+    persistence: Weak<Mutex<Persistence>>,
     current: Option<Current>,
     _exit_guard: ExitGuard,
 }
@@ -80,12 +83,14 @@ impl SnapshotFileActor {
         node: Arc<Node>,
         shard: Addr<ShardActor>,
         reply_to: Recipient<SnapshotWritten>,
+        persistence: Weak<Mutex<Persistence>>,
         exit_guard: ExitGuard,
     ) -> Self {
         SnapshotFileActor {
             node,
             shard,
             reply_to,
+            persistence,
             current: None,
             _exit_guard: exit_guard,
         }
@@ -129,17 +134,33 @@ impl SnapshotFileActor {
         }
     }
 
-    fn finish(&mut self) -> io::Result<()> {
-        let Some(current) = &mut self.current else {
+    fn finish(&self) -> io::Result<()> {
+        let Some(current) = &self.current else {
             return Ok(());
         };
         if !Bug::MissingFsync.is_planted() {
             current.file.sync()?;
         }
         match &current.request.name {
-            Some(name) => rename_durably(&current.request.temporary, name),
+            Some(name) => self.install(&current.request.temporary, name),
             None => Ok(()),
         }
+    }
+
+    /// Renames a complete snapshot. The AOF's manifest learns of it first, so that it never passes for a copied one.
+    fn install(&self, temporary: &Path, name: &Path) -> io::Result<()> {
+        self.note(name, Some(temporary))?;
+        rename_durably(temporary, name)?;
+        // After a failure, the manifest merely knows the previous file too.
+        let _ = self.note(name, None);
+        Ok(())
+    }
+
+    fn note(&self, name: &Path, next: Option<&Path>) -> io::Result<()> {
+        let stopped = || io::Error::other("the node is stopping");
+        let persistence = self.persistence.upgrade().ok_or_else(stopped)?;
+        let mut persistence = persistence.lock().map_err(|_| stopped())?;
+        persistence.note_snapshot(&name.to_string_lossy(), next)
     }
 
     /// Creates the temporary file of a snapshot that is to become `dbfilename`.
@@ -156,7 +177,7 @@ impl SnapshotFileActor {
         let file = self.create_locked(&temporary)?;
         let written = DiskFile::write_all(&file, bytes)
             .and_then(|()| file.sync())
-            .and_then(|()| rename_durably(&temporary, Path::new(&params.dbfilename)));
+            .and_then(|()| self.install(&temporary, Path::new(&params.dbfilename)));
         if written.is_err() {
             // The file is already renamed if only the directory fsync failed.
             let _ = RealDisk.remove(&temporary);

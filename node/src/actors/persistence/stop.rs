@@ -38,15 +38,6 @@ impl Persistence {
             self.fail_backup("the node is shutting down");
             self.release_aof();
         }
-        // A running save may still replace the snapshot file, which must not pass for one that was copied here.
-        let is_saving = self.machine.running().is_some() && self.machine.new_base().is_none();
-        if is_saving
-            && let Some(aof) = self.machine.files_mut()
-            && let Err(error) = aof.set_snapshot(None)
-            && error.is_fatal()
-        {
-            fatal(&error);
-        }
         self.remove_temporary();
     }
 }

@@ -4,11 +4,11 @@
 //! Every start is counted, so the record expires if a run in between has left it alone, and means nothing in a copy of
 //! the directory. While it may exist, the journal holds replies for an fsync whatever the parameters say.
 
-use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use almandine_catalog::params::{AofDurability, Params};
+use almandine_catalog::params::AofDurability;
 use almandine_cluster::topology::AckMode;
+use almandine_engine::execution::loader::synced_record_path as path;
 use almandine_engine::node::Node;
 use almandine_storage::formats::aof::{Coverage, LogError};
 use almandine_storage::formats::disk::replace_file;
@@ -24,10 +24,6 @@ pub(super) enum SyncedRecord {
     /// The file may exist, because the previous process or a failed attempt has left it.
     Doubtful,
     Written,
-}
-
-fn path(params: &Params) -> PathBuf {
-    Path::new(&params.appenddirname).join(format!("{}.synced", params.appendfilename))
 }
 
 /// Returns the record for the start that comes `later` starts after the current one.
@@ -57,6 +53,14 @@ pub(in crate::actors) fn adopt(node: &Node) -> bool {
         let _ = write(node);
     }
     is_valid
+}
+
+/// Takes back what [`adopt`] has passed on, because the repair of files that cannot be loaded may remove writes.
+pub(in crate::actors) fn revoke(node: &Node) -> Result<(), LogError> {
+    match node.cluster.is_some() && node.params().appendonly {
+        true => remove(node),
+        false => Ok(()),
+    }
 }
 
 impl SyncedRecord {

@@ -14,6 +14,7 @@ use tracing::{error, warn};
 
 use super::ShardActor;
 use super::messages::Load;
+use crate::actors::persistence::synced_record;
 
 /// The interval between checks for a complete copy.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -21,6 +22,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 impl ShardActor {
     pub(super) fn on_load_error(&mut self, error: &LoadError, ctx: &mut Context<Self>) {
         let cause = std::error::Error::source(error).map(ToString::to_string);
+        if let Err(error) = synced_record::revoke(&self.node) {
+            error!(%error, "Cannot remove the record of fsyncs; remove it before you repair the AOF");
+        }
         let may_resync = self.rewinding.is_none() && !other_copies(&self.node).is_empty();
         let Some(damaged) = error.damaged_file().filter(|_| may_resync) else {
             error!(%error, cause, "Cannot load the data from disk; exiting");

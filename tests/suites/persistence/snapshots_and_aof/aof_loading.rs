@@ -187,8 +187,8 @@ fn check_first_aof(reader: Server) {
     node.kill();
     drop(node);
     assert!(fs::read(dir.path("dump.rdb")).expect("the snapshot is kept") == snapshot);
-    // From now on the snapshot is ignored.
-    fs::write(dir.path("dump.rdb"), "nothing").expect("the file is written");
+    // From now on the snapshot is not needed.
+    fs::remove_file(dir.path("dump.rdb")).expect("the file is removed");
     let running = ServerBuilder::new(reader)
         .args(args)
         .dir(&dir)

@@ -20,16 +20,33 @@ impl Loader {
     pub(super) fn verify(&mut self, path: &Path, preamble: u64) -> Result<(), LoadError> {
         let io_error = |error| LoadError::File(path.to_owned(), ReadError::Io(error));
         let limit = self.read_limit;
-        let (scan, verdict) =
-            Scan::of(|| Ok(RealDisk.read(path)?.take(limit))).map_err(io_error)?;
-        let offset = scan.verified_len();
+        let open = || io::Result::Ok(RealDisk.read(path)?.take(limit));
+        let (scan, mut verdict) = Scan::of(open).map_err(io_error)?;
+        let mut offset = scan.verified_len();
+        if verdict == Verdict::Damaged && offset < preamble {
+            // The preamble was fsynced on its own, so an unwritten first sector is blank only after it.
+            let blanked = || {
+                let mut file = open()?;
+                io::copy(&mut (&mut file).take(preamble), &mut io::sink())?;
+                Ok(io::repeat(0)
+                    .take(preamble.min(scan.plain_len()))
+                    .chain(file))
+            };
+            if Scan::of(blanked).map_err(io_error)?.1 == Verdict::Holes {
+                verdict = Verdict::Holes;
+            }
+        }
         self.has_unverified_end = verdict == Verdict::Unverified && scan.plain_len() > preamble;
         // Every file but the last was fsynced before the next one started, and so was the last at a clean stop.
         let may_have_holes = self.files.is_empty() && self.closed_at.is_none();
         match verdict {
             Verdict::Verified | Verdict::Unverified => return Ok(()),
             _ if Bug::IgnoredChecksum.is_planted() => return Ok(()),
-            Verdict::Holes if may_have_holes => self.remove_holes(path, offset)?,
+            Verdict::Holes if may_have_holes => {
+                // The preamble selects the database in which the stream continues.
+                offset = offset.max(preamble.min(scan.plain_len()));
+                self.remove_holes(path, offset)?;
+            }
             Verdict::Holes | Verdict::Damaged => {
                 if !self.remove_corrupt_tail(path, offset)? {
                     let reason = "the next commands do not match their checksum";
@@ -49,13 +66,15 @@ impl Loader {
     fn remove_holes(&mut self, path: &Path, valid_len: u64) -> Result<(), LoadError> {
         self.check_truncation(path, valid_len)?;
         // In that case the node has confirmed them, so a member must compare its offset with another's.
-        self.has_unverified_end = true;
+        self.has_removed_holes = true;
         let io_error = |error| LoadError::File(path.to_owned(), ReadError::Io(error));
         let length = RealDisk.length(path).map_err(io_error)?;
         self.torn_bytes = length.min(self.read_limit).saturating_sub(valid_len);
         if self.access == Access::ReadOnly {
             return Ok(());
         }
+        // The next start would find no sign of the removal.
+        remove_durably(&self.synced_record).map_err(io_error)?;
         // The volume may be full, and a lack of space for this copy must not keep the node from starting.
         let saved = match save_tail(path, valid_len, self.now_ms) {
             Ok(saved) => saved.display().to_string(),
@@ -68,6 +87,18 @@ impl Loader {
             "The AOF ends with an incomplete command; truncating it to {valid_len} bytes"
         );
         RealDisk.truncate(path, valid_len).map_err(io_error)
+    }
+}
+
+/// Returns the path of the record that a member's AOF has every write that the member has confirmed.
+pub fn synced_record_path(params: &Params) -> PathBuf {
+    Path::new(&params.appenddirname).join(format!("{}.synced", params.appendfilename))
+}
+
+fn remove_durably(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result.and_then(|()| sync_parent(path)),
     }
 }
 
@@ -99,11 +130,23 @@ impl LoadError {
 /// # Errors
 /// Returns the first I/O error.
 pub fn set_aside(damaged: &Path, params: &Params) -> io::Result<PathBuf> {
-    let (dir, files) = match damaged.starts_with(&params.appenddirname) {
-        true => (Path::new(&params.appenddirname), aof_files(params)?),
-        false => (Path::new("."), vec![damaged.display().to_string()]),
-    };
-    let target = dir.join(format!("damaged-{}", now_ms()));
+    match damaged.starts_with(&params.appenddirname) {
+        true => set_aof_aside("damaged", params),
+        false => move_aside(
+            "damaged",
+            Path::new("."),
+            vec![damaged.display().to_string()],
+        ),
+    }
+}
+
+/// Moves all files of the AOF to a new directory whose name starts with `reason`, and returns that.
+pub(super) fn set_aof_aside(reason: &str, params: &Params) -> io::Result<PathBuf> {
+    move_aside(reason, Path::new(&params.appenddirname), aof_files(params)?)
+}
+
+fn move_aside(reason: &str, dir: &Path, files: Vec<String>) -> io::Result<PathBuf> {
+    let target = dir.join(format!("{reason}-{}", now_ms()));
     RealDisk.create_dir(&target)?;
     for file in files {
         RealDisk.rename(&dir.join(&file), &target.join(&file))?;

@@ -29,6 +29,8 @@ pub enum LoadError {
     Untruncated(PathBuf, u64),
     /// Neither the snapshot nor the AOF is known to be the newer.
     Ambiguous { snapshot: PathBuf, aof: PathBuf },
+    /// The AOF seems to belong to another node in the same directory.
+    Shared { snapshot: PathBuf, aof: PathBuf },
 }
 
 impl fmt::Display for LoadError {
@@ -63,6 +65,14 @@ impl fmt::Display for LoadError {
                 snapshot.display(),
                 aof.display()
             ),
+            LoadError::Shared { snapshot, aof } => write!(
+                f,
+                "the AOF '{1}' was written with another dbfilename, and is unrelated to the snapshot '{0}'; nothing was \
+                 changed. If nodes share this directory, give each its own appenddirname or appendfilename. Otherwise \
+                 move the one that you do not want to load out of the directory",
+                snapshot.display(),
+                aof.display()
+            ),
             LoadError::Replay(path, offset, reason) => write!(
                 f,
                 "{}: at offset {offset} {reason}; nothing was changed",
@@ -90,6 +100,7 @@ impl std::error::Error for LoadError {
             | LoadError::Import(..)
             | LoadError::Untruncated(..)
             | LoadError::Ambiguous { .. }
+            | LoadError::Shared { .. }
             | LoadError::Gap(..) => None,
         }
     }

@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 
 use almandine_catalog::params::Params;
 use almandine_cluster::planted::Bug;
-use almandine_storage::formats::aof::{self, Coverage, Log, Manifest};
+use almandine_storage::formats::aof::{self, Coverage, Log, Manifest, ReadError};
 use almandine_storage::formats::disk::{Disk, RealDisk};
 use tracing::info;
 
+use super::damage::set_aof_aside;
 use super::migrations::without_unfinished_aof;
 use super::newest::{self, Newest};
 use super::{Access, LoadError};
@@ -52,7 +53,7 @@ pub(super) struct Segment {
 }
 
 impl Files {
-    /// Lists the files, after moving a legacy single-file AOF into the AOF directory if `access` allows.
+    /// Lists the files, and moves a legacy single-file AOF that is chosen into the AOF directory if `access` allows.
     pub(super) fn find(
         params: &Params,
         candidates: Candidates,
@@ -62,7 +63,8 @@ impl Files {
         if candidates == Candidates::Snapshot || (is_decided_by_flag && !params.appendonly) {
             return Ok(Files::snapshot(params));
         }
-        let Some((mut manifest, dir)) = find_aof(params, access)? else {
+        let may_write = access == Access::Exclusive && params.appendonly;
+        let Some((mut manifest, dir)) = find_aof(params, may_write)? else {
             return Ok(Files::without_aof(params, Vec::new()));
         };
         let closed_at = Log::take_end_marker(&RealDisk, dir, &mut manifest);
@@ -71,22 +73,35 @@ impl Files {
                 true => newest::choose(&manifest, dir, closed_at, params),
                 false => Newest::Aof,
             };
+        let is_legacy = dir.as_os_str().is_empty();
+        let snapshot = PathBuf::from(&params.dbfilename);
+        let aof = match is_legacy {
+            true => PathBuf::from(&params.appendfilename),
+            false => dir.to_owned(),
+        };
         match newest {
+            Newest::Aof if is_legacy && may_write => {
+                Ok(Files::listed(manifest, move_legacy_aof(params)?))
+            }
             Newest::Aof => Ok(Files {
                 closed_at,
                 ..Files::listed(manifest, dir)
             }),
             Newest::Snapshot => {
                 info!("'{}' is newer than the AOF; loading it", params.dbfilename);
-                Ok(Files::without_aof(params, manifest.retired()))
+                // Only the times of the files may have superseded an AOF that has no record of a snapshot.
+                let may_be_only_copy = manifest.snapshot.is_none()
+                    && matches!(manifest.coverage, Coverage::SupersededBy(_));
+                if !may_write || !may_be_only_copy {
+                    return Ok(Files::without_aof(params, manifest.retired()));
+                }
+                let kept = set_aof_aside("superseded", params)
+                    .map_err(|error| LoadError::File(aof, ReadError::Io(error)))?;
+                info!(dir = %kept.display(), "Moved the superseded AOF aside");
+                Ok(Files::without_aof(params, Vec::new()))
             }
-            Newest::Unknown => Err(LoadError::Ambiguous {
-                snapshot: PathBuf::from(&params.dbfilename),
-                aof: match dir.as_os_str().is_empty() {
-                    true => PathBuf::from(&params.appendfilename),
-                    false => dir.to_owned(),
-                },
-            }),
+            Newest::Unknown => Err(LoadError::Ambiguous { snapshot, aof }),
+            Newest::Neighbour => Err(LoadError::Shared { snapshot, aof }),
         }
     }
 
@@ -142,24 +157,28 @@ impl Files {
 }
 
 /// Returns the manifest of the AOF, if there is one, and the directory of its files.
-fn find_aof(params: &Params, access: Access) -> Result<Option<(Manifest, &Path)>, LoadError> {
+fn find_aof(params: &Params, may_write: bool) -> Result<Option<(Manifest, &Path)>, LoadError> {
     let (dir, name) = (Path::new(&params.appenddirname), &params.appendfilename);
-    if access == Access::ReadOnly || !params.appendonly {
-        if let Some(manifest) = Log::plan_upgrade(&RealDisk, dir, name).map_err(LoadError::Aof)? {
-            return Ok(Some((manifest, Path::new(""))));
-        }
-    } else {
+    if may_write {
         Log::finish_discard(&RealDisk, dir, name).map_err(LoadError::Aof)?;
-        if Log::upgrade(&RealDisk, dir, name).map_err(LoadError::Aof)? {
-            info!(
-                "Moved the legacy AOF '{name}' into '{}' as its base file",
-                dir.display()
-            );
-        }
+    }
+    if let Some(manifest) = Log::plan_upgrade(&RealDisk, dir, name).map_err(LoadError::Aof)? {
+        return Ok(Some((manifest, Path::new(""))));
     }
     let found = Log::find(&RealDisk, dir, name).map_err(LoadError::Aof)?;
     let found = found.and_then(|it| without_unfinished_aof(it, params));
     Ok(found.map(|manifest| (manifest, dir)))
+}
+
+/// Moves a single-file AOF into the AOF directory, and returns that.
+fn move_legacy_aof(params: &Params) -> Result<&Path, LoadError> {
+    let (dir, name) = (Path::new(&params.appenddirname), &params.appendfilename);
+    Log::upgrade(&RealDisk, dir, name).map_err(LoadError::Aof)?;
+    info!(
+        "Moved the legacy AOF '{name}' into '{}' as its base file",
+        dir.display()
+    );
+    Ok(dir)
 }
 
 /// Whether there may be an AOF or RDB file to load.
@@ -167,11 +186,15 @@ pub fn has_files(params: &Params) -> bool {
     may_have_aof(params) || has_snapshot(params)
 }
 
-/// Whether the node writes an AOF, or finds one although `appendonly` is off.
+/// Whether the node writes an AOF, or finds one of its own although `appendonly` is off.
 fn may_have_aof(params: &Params) -> bool {
     let (dir, name) = (Path::new(&params.appenddirname), &params.appendfilename);
     let exists = || Path::new(name).is_file() || dir.join(format!("{name}.manifest")).is_file();
-    params.appendonly || (!params.witness && exists())
+    let is_neighbours = || {
+        let manifest = Log::find(&RealDisk, dir, name).ok().flatten();
+        manifest.is_some_and(|it| newest::names_other_snapshot(&it, params))
+    };
+    params.appendonly || (!params.witness && exists() && !is_neighbours())
 }
 
 fn has_snapshot(params: &Params) -> bool {

@@ -44,7 +44,7 @@ use tracing::{error, info, warn};
 pub use self::check::{Checked, check};
 use self::continuity::Continuity;
 use self::corrupt_tail::CorruptTail;
-pub use self::damage::set_aside;
+pub use self::damage::{set_aside, synced_record_path};
 pub use self::error::LoadError;
 pub use self::files::has_files;
 use self::files::{Candidates, Files, Segment};
@@ -74,8 +74,11 @@ pub struct Loader {
     is_snapshot: bool,
     /// The offset at which a clean stop has ended the AOF.
     closed_at: Option<u64>,
-    /// Whether the last file ends with blank sectors, or with complete commands that no checksum covers.
+    /// Whether the last file ends with complete commands that no checksum covers.
     has_unverified_end: bool,
+    /// Whether writes with blank sectors were removed from the end of the last file.
+    has_removed_holes: bool,
+    synced_record: PathBuf,
     restored: Option<BackupSlots>,
     /// The files left to read. Only the last may end in a partly written command (a torn tail).
     files: VecDeque<Segment>,
@@ -210,6 +213,8 @@ impl Loader {
             is_snapshot,
             closed_at,
             has_unverified_end: false,
+            has_removed_holes: false,
+            synced_record: synced_record_path(params),
             total_bytes: paths.clone().map(size_of_file).sum(),
             opened_bytes: 0..0,
             fingerprint: needs_fingerprint
@@ -456,7 +461,7 @@ impl Loader {
             appendonly: self.appendonly,
             owns_aof: self.candidates != Candidates::Snapshot,
             is_snapshot: self.is_snapshot,
-            is_own_aof: is_continued && !self.has_unverified_end,
+            is_own_aof: is_continued && !self.has_unverified_end && !self.has_removed_holes,
             manifest: self.manifest.take(),
             restored: self.restored.take(),
             offset: offset.unwrap_or(self.continuity.offset()),

@@ -19,6 +19,8 @@ use super::fingerprint;
 
 /// The fingerprint of a snapshot file that does not exist or cannot be read.
 const NO_FILE: &str = "none";
+/// Separates the fingerprints of the old file and the new one while a save replaces it.
+const OR: char = ',';
 /// Files whose times differ by less were written, or copied, together.
 const SAME_TIME: Duration = Duration::from_secs(2);
 
@@ -28,6 +30,8 @@ pub(super) enum Newest {
     Snapshot,
     /// Either may hold the data that the operator wants.
     Unknown,
+    /// The AOF was written with another `dbfilename`, and has nothing in common with the snapshot.
+    Neighbour,
 }
 
 /// A replication history, and the offset at which a file ends in it.
@@ -43,18 +47,36 @@ enum Relation {
     Unrelated,
 }
 
-/// Describes the snapshot file for the manifest of an AOF whose journal ends at `offset`.
-pub fn known_snapshot(params: &Params, offset: u64) -> Option<KnownSnapshot> {
-    (!params.dbfilename.is_empty()).then(|| KnownSnapshot {
-        name: params.dbfilename.clone(),
-        fingerprint: snapshot_fingerprint(params),
-        offset,
+/// Describes the snapshot file for the manifest of an AOF whose journal ends at `offset`. `next` is a file that is about to
+/// replace it.
+pub fn known_snapshot(name: &str, next: Option<&Path>, offset: u64) -> Option<KnownSnapshot> {
+    (!name.is_empty()).then(|| {
+        let current = snapshot_fingerprint(Path::new(name));
+        KnownSnapshot {
+            name: name.to_owned(),
+            fingerprint: match next {
+                Some(next) => format!("{current}{OR}{}", snapshot_fingerprint(next)),
+                None => current,
+            },
+            offset,
+        }
     })
 }
 
-fn snapshot_fingerprint(params: &Params) -> String {
-    let id = fingerprint::compute([Path::new(&params.dbfilename)].into_iter());
+fn snapshot_fingerprint(path: &Path) -> String {
+    let id = fingerprint::compute([path].into_iter());
     id.map_or_else(|_| NO_FILE.to_owned(), |id| id.to_string())
+}
+
+fn is_recorded(known: &KnownSnapshot, params: &Params) -> bool {
+    let found = snapshot_fingerprint(Path::new(&params.dbfilename));
+    found != NO_FILE && known.fingerprint.split(OR).any(|it| it == found)
+}
+
+/// Whether the writer of the AOF had another `dbfilename`.
+pub(super) fn names_other_snapshot(manifest: &Manifest, params: &Params) -> bool {
+    let known = manifest.snapshot.as_ref();
+    known.is_some_and(|it| it.name != params.dbfilename)
 }
 
 /// Restores the replication history from a manifest's replication IDs, if they are complete.
@@ -80,13 +102,13 @@ pub(super) fn choose(
     // A server that has appended without checksums has not kept the record up to date either.
     let is_ours = manifest.increments.last().is_none_or(|it| it.has_checksums);
     let known = manifest.snapshot.as_ref();
-    let known = known.filter(|it| is_ours && it.name == params.dbfilename);
-    if known.is_some_and(|it| it.fingerprint == snapshot_fingerprint(params)) {
+    let known = known.filter(|_| is_ours);
+    if known.is_some_and(|it| is_recorded(it, params)) || !Path::new(&params.dbfilename).is_file() {
         return Newest::Aof;
     }
-    let Some(header) = read_header(params) else {
-        return Newest::Aof;
-    };
+    let known = known.filter(|it| it.name == params.dbfilename);
+    // Nothing shows that an unreadable snapshot is related.
+    let header = read_header(params).unwrap_or_default();
     let history = history_from_id_spans(&manifest.id_spans);
     let relation = match (&history, header.stream()) {
         (Some(history), Some(snapshot)) => match closed_at.or_else(|| end_offset(manifest, dir)) {
@@ -96,16 +118,22 @@ pub(super) fn choose(
         },
         _ => Relation::Unrelated,
     };
+    let is_backup = is_ours && manifest.snapshot.is_none();
     match (relation, known) {
+        // A backup is restored in order to undo later writes.
+        (Relation::Later, _) if is_backup => Newest::Unknown,
         (Relation::Later, _) => Newest::Snapshot,
         (Relation::Same, _) | (Relation::Earlier(_), None) => Newest::Aof,
-        // The writer was killed between a save and its record.
+        // The AOF was turned off during this save, and so could not record it.
         (Relation::Earlier(offset), Some(known))
-            if closed_at.is_none() && offset >= known.offset =>
+            if manifest.coverage == Coverage::Behind
+                && closed_at.is_none()
+                && offset >= known.offset =>
         {
             Newest::Aof
         }
         (_, Some(_)) => Newest::Unknown,
+        _ if names_other_snapshot(manifest, params) => Newest::Neighbour,
         // Without a record, only the times of the files remain.
         _ if !is_written_later(manifest, dir, params) => Newest::Aof,
         _ if !params.appendonly => Newest::Snapshot,
@@ -162,8 +190,10 @@ fn is_written_later(manifest: &Manifest, dir: &Path, params: &Params) -> bool {
     let modified = |path: &Path| fs::metadata(path).and_then(|it| it.modified()).ok();
     let files = manifest.files().map(|it| dir.join(&it.file));
     let manifest_path = dir.join(format!("{}.manifest", params.appendfilename));
+    // A manifest without increments comes from the move of a single-file AOF, which may be much older.
+    let manifest_path = (!manifest.increments.is_empty()).then_some(manifest_path);
     let appended = files
-        .chain([manifest_path])
+        .chain(manifest_path)
         .filter_map(|it| modified(&it))
         .max();
     // Without an AOF, the node has always loaded its snapshot, which even the shortest run may have saved.

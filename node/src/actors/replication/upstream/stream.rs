@@ -80,7 +80,7 @@ impl Stream<'_> {
             if !self.prober.is_unproven() && target.take_if(is_reached).is_some() {
                 link.complete_sync()?;
             }
-            if wants_ack || (is_awaited && node.locally_durable_offset() > acked) {
+            if wants_ack || (is_awaited && node.confirmable_offset() > acked) {
                 acked = self.acknowledge().await?;
             }
             if let Some(probe) = self.prober.next_probe()? {
@@ -209,7 +209,7 @@ impl Stream<'_> {
     async fn acknowledge(&mut self) -> Result<u64, LinkError> {
         let node = &self.link.node;
         let acked = match node.primary_awaits_acks() {
-            true => node.locally_durable_offset(),
+            true => node.confirmable_offset(),
             false => node.journal.offset(),
         };
         let [offset, synced] = &mut [Itoa::new(); 2];
@@ -235,7 +235,7 @@ impl Stream<'_> {
 async fn wait_durable_past(link: &Link, acked: u64) {
     let node = &link.node;
     poll_fn(|task| {
-        let has_more_to_ack = || node.locally_durable_offset() > acked;
+        let has_more_to_ack = || node.confirmable_offset() > acked;
         match node.journal.poll_aof(task.waker(), has_more_to_ack) {
             true => Poll::Ready(()),
             false => Poll::Pending,

@@ -129,7 +129,7 @@ impl<D: Disk> Log<D> {
 
     fn try_to_prepare(&mut self, preparation: Preparation) -> Result<(), LogError> {
         let path = self.path();
-        if self.current.batch.is_some() {
+        if self.current.batch.is_some() && (preparation.has_failed || !self.was_closed()) {
             // The previous process may have exited because its fsync of these bytes failed.
             let synced = self.current.synced.load(Ordering::Relaxed);
             let written = self.aof_dir.disk.write_again(&path, synced);
@@ -167,6 +167,13 @@ impl<D: Disk> Log<D> {
             },
             None => self.start_checksums(preparation.end),
         }
+    }
+
+    /// Whether [`Log::take_end_marker`] has found a marker at the end of the files, which were therefore fsynced.
+    fn was_closed(&self) -> bool {
+        self.manifest.history.last().is_some_and(|it| {
+            it.file.ends_with(".incr.end.aof") && it.start_offset == self.end_offset()
+        })
     }
 
     /// Whether the current increment has nothing but its preamble.

@@ -12,6 +12,7 @@ use memchr::memmem;
 
 use super::super::super::host::Host;
 use super::super::super::schedule::choose;
+use crate::os::{self, HostId};
 
 const BLOCK: usize = 512;
 /// A part of the names and values of the writer's keys.
@@ -28,6 +29,7 @@ enum Kind {
 }
 
 pub(super) struct Damage {
+    host: HostId,
     kind: Kind,
     path: PathBuf,
     range: Range<usize>,
@@ -64,6 +66,7 @@ impl Damage {
             Kind::ZeroedEnd => zeros_at(original.len() - 1),
         };
         let damage = Damage {
+            host: host.id,
             kind,
             path,
             range: start..start + bytes.len(),
@@ -81,7 +84,8 @@ impl Damage {
     fn overwrite(&self, bytes: &[u8]) -> io::Result<()> {
         let file = File::options().write(true).open(&self.path)?;
         file.write_all_at(bytes, self.range.start as u64)?;
-        file.sync_all()
+        os::write_back(self.host, "");
+        Ok(())
     }
 }
 

@@ -19,6 +19,7 @@ use almandine_engine::execution::snapshot::{Purpose, Slice};
 use almandine_engine::execution::{Engine, Requests, Stop};
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::Effect;
+use almandine_journal::replication::LinkState;
 use almandine_protocol::{Batch, Limits, Parser, Value, decode, write_request};
 use almandine_resources::moment::Moment;
 use almandine_storage::formats::aof::{BaseFormat, RequestEncoder};
@@ -142,7 +143,9 @@ impl TestNode {
     }
 
     pub(crate) fn into_replica(self) -> TestNode {
-        self.node.replication.become_replica("127.0.0.1", 1, 0);
+        let replication = &self.node.replication;
+        replication.become_replica("127.0.0.1", 1, 0);
+        replication.set_link_state(replication.role_epoch(), LinkState::Connected, 0);
         self.node.journal.enable();
         self
     }

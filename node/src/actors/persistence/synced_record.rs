@@ -55,14 +55,6 @@ pub(in crate::actors) fn adopt(node: &Node) -> bool {
     is_valid
 }
 
-/// Takes back what [`adopt`] has passed on, because the repair of files that cannot be loaded may remove writes.
-pub(in crate::actors) fn revoke(node: &Node) -> Result<(), LogError> {
-    match node.cluster.is_some() && node.params().appendonly {
-        true => remove(node),
-        false => Ok(()),
-    }
-}
-
 impl SyncedRecord {
     /// Returns the state after loading. Call it before the files change or the node takes a write.
     pub(super) fn after_loading(node: &Node, owns_aof: bool) -> Result<SyncedRecord, LogError> {

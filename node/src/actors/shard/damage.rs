@@ -14,7 +14,7 @@ use tracing::{error, warn};
 
 use super::ShardActor;
 use super::messages::Load;
-use crate::actors::persistence::synced_record;
+use crate::actors::state_files;
 
 /// The interval between checks for a complete copy.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 impl ShardActor {
     pub(super) fn on_load_error(&mut self, error: &LoadError, ctx: &mut Context<Self>) {
         let cause = std::error::Error::source(error).map(ToString::to_string);
-        if let Err(error) = synced_record::revoke(&self.node) {
+        if let Err(error) = revoke_synced_record(&self.node) {
             error!(%error, "Cannot remove the record of fsyncs; remove it before you repair the AOF");
         }
         let may_resync = self.rewinding.is_none() && !other_copies(&self.node).is_empty();
@@ -58,6 +58,15 @@ impl ShardActor {
             }
         }
         ctx.address().do_send(Load);
+    }
+}
+
+/// The repair of files that cannot be loaded may remove writes, so the next start must not trust them.
+fn revoke_synced_record(node: &Node) -> std::io::Result<()> {
+    let params = node.params();
+    match node.cluster.is_some() && params.appendonly {
+        true => state_files::remove(&loader::synced_record_path(&params)),
+        false => Ok(()),
     }
 }
 

@@ -287,6 +287,8 @@ impl Handler<EndStartup> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, _: EndStartup, _: &mut Context<Self>) {
+        // The engine ends a promotion pause when it notices that it has become a replica, so it must notice that first.
+        self.engine.in_batch(|_| ());
         let (node, now_ms) = (&self.node, steady_ms());
         let restarted = node.cluster.as_ref().filter(|cluster| !cluster.is_new);
         let view = restarted.map(|cluster| cluster.cluster_view());

@@ -186,7 +186,7 @@ pub fn has_files(params: &Params) -> bool {
     may_have_aof(params) || has_snapshot(params)
 }
 
-/// Whether the node writes an AOF, or finds one of its own although `appendonly` is off.
+/// Whether the node writes an AOF, or finds its own although `appendonly` is off.
 fn may_have_aof(params: &Params) -> bool {
     let (dir, name) = (Path::new(&params.appenddirname), &params.appendfilename);
     let exists = || Path::new(name).is_file() || dir.join(format!("{name}.manifest")).is_file();

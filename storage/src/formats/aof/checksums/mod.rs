@@ -106,6 +106,8 @@ enum Syntax {
     /// This many bytes of an argument and its CRLF are left.
     Argument(u64),
     Annotation,
+    /// After a zero outside of an argument, which no server writes. The rest has no known syntax.
+    Broken,
 }
 
 /// The number of leading bytes that are of one kind.
@@ -128,6 +130,7 @@ impl Syntax {
             let mut step = 1;
             *self = match (*self, byte) {
                 (Syntax::LineStart, b'#') => break,
+                (Syntax::LineStart | Syntax::Line, 0) | (Syntax::Broken, _) => Syntax::Broken,
                 (Syntax::LineStart, b'$') => Syntax::Length(0),
                 (Syntax::Length(length), b'0'..=b'9') => Syntax::Length(
                     length

@@ -175,14 +175,16 @@ mod tests {
 
     fn open(disk: &CrashDisk) -> Log<CrashDisk> {
         let manifest = Log::find(disk, Path::new(DIR), NAME).expect("valid AOF directory");
-        Log::open(
+        let mut log = Log::open(
             disk,
             Path::new(DIR),
             NAME,
             manifest,
             StartPosition::default(),
         )
-        .expect("open AOF")
+        .expect("open AOF");
+        log.prepare().expect("prepare AOF");
+        log
     }
 
     fn append(log: &mut Log<CrashDisk>, bytes: &[u8]) {

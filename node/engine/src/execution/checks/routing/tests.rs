@@ -9,6 +9,7 @@ use almandine_cluster::refusal::Refusal;
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::{Applied, Change, EmptyShardPolicy, Topology};
 use almandine_cluster::view::State;
+use almandine_journal::replication::LinkState;
 use almandine_protocol::{Batch, Limits, Parser};
 use almandine_resources::moment::Moment;
 
@@ -279,6 +280,9 @@ fn migrating_slot_uses_ask_redirects() {
 #[test]
 fn replica_serves_reads_after_readonly() {
     let mut fixture = Fixture::new(4);
+    let replication = &fixture.engine.core.node.replication;
+    replication.become_replica("127.0.0.1", 7000, 0);
+    replication.set_link_state(replication.role_epoch(), LinkState::Connected, 0);
     fixture.expect(&[
         ("GET bar", "-MOVED 5061 127.0.0.1:7000"),
         ("READONLY", "+OK"),
@@ -526,6 +530,6 @@ fn group_member_accepts_no_writes_without_role() {
             Node::new(params, table::index(), 1).in_group(cluster_view(myself), true),
         );
         assert_ne!(fixture.run_as(0, &["SET a 1"]), "+OK\r\n");
-        assert_eq!(fixture.run_as(1, &["DBSIZE"]), ":0\r\n");
+        assert_eq!(fixture.engine.core.keyspace.key_count(), 0);
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use almandine_catalog::params::Params;
+use almandine_journal::replication::LinkState;
 use almandine_protocol::{Batch, Limits, Parser};
 
 use super::*;
@@ -22,6 +23,11 @@ impl Fixture {
     fn new() -> Fixture {
         let node = Arc::new(Node::new(Params::default(), table::index(), 1));
         node.replication.become_replica("127.0.0.1", 1, 0);
+        // It has synced once, and lost its link.
+        for state in [LinkState::Connected, LinkState::Connect] {
+            let role_epoch = node.replication.role_epoch();
+            node.replication.set_link_state(role_epoch, state, 0);
+        }
         node.journal.enable();
         Fixture {
             engine: Engine::new(node, Rc::new(RefCell::default()), 1),
@@ -298,7 +304,7 @@ fn promotion_after_aborted_full_resync_journals_flushall() {
         host: "127.0.0.1".into(),
         port: 2,
     });
-    assert_eq!(fixture.run("get old"), "$-1\r\n");
+    assert!(fixture.run("get old").starts_with("-MASTERDOWN "));
     assert_eq!(fixture.journal(), "set old v;");
     assert!(
         !fixture.engine.core.has_valid_dataset(),

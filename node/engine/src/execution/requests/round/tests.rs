@@ -356,7 +356,7 @@ fn a_primary_without_a_lease_runs_no_rounds() {
 }
 
 #[test]
-fn a_read_in_a_round_waits_only_for_the_fsync_of_its_own_keys() {
+fn a_read_in_a_round_waits_only_for_the_fsync_of_its_keys() {
     let mut fixture = Fixture::new(None);
     let node = fixture.engine.core.node.clone();
     let mut params = Params::clone(&node.params());

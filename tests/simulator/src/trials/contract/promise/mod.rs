@@ -1,6 +1,6 @@
 //! Checks the promise of the defaults, on nodes that have no settings but their addresses and their membership.
 //!
-//! The seed selects a case such as `powercut/pair`, which is a first fault and a layout, and consecutive seeds go through
+//! The seed selects a case, which is a first fault and a layout, and consecutive seeds go through
 //! all cases. A random fault follows once the deployment has recovered. Meanwhile one client appends to the ledger, one
 //! writes keys to all shards, and one on each node increments and reads the counter. A trial fails in these cases:
 //!

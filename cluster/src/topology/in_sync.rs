@@ -95,6 +95,14 @@ impl Topology {
         self.settings().get(&key).is_some() && self.is_async()
     }
 
+    /// Whether an operator has set `ack-mode async` for all nodes.
+    pub(crate) fn is_set_to_async(&self) -> bool {
+        let value = self
+            .settings()
+            .get(&SettingKind::Parameter.key(b"ack-mode"));
+        value.and_then(SettingValue::definition) == Some(AckMode::Async.name().as_bytes())
+    }
+
     pub(crate) fn choice_of_async() -> Change {
         let value = SettingValue::Defined(AckMode::Async.name().into());
         Change::Settings(SettingsUpdate {

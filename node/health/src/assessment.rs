@@ -364,6 +364,10 @@ fn by_state(facts: &Facts, index: usize) -> Option<(String, &'static str)> {
             "is cut off from the quorum",
             "Check the network between the nodes' bus ports.",
         ),
+        State::Loading if node.vitals().has_damaged_files => (
+            "has damaged data files",
+            "It resyncs once a member with all acknowledged writes runs. Otherwise repair the files as its log says, or run `almandine failover` on a replica, which can lose writes.",
+        ),
         State::Loading => (
             "is loading its data",
             "Wait; INFO persistence shows the progress.",
@@ -410,13 +414,15 @@ fn absence_remedy(facts: &Facts, index: usize) -> &'static str {
         return "Run `almandine failover`, which shows what may be lost. Start the primary instead only if it has an AOF: its replicas resync to whatever it loads.";
     }
     let has_running_replica = (facts.replicas_of(index)).any(|it| facts.nodes[it].error.is_none());
+    let mut settings = (facts.replicas_of(index)).filter_map(|it| facts.nodes[it].report.failover);
+    let is_durable = settings.any(|it| it.is_durable);
     let is_elsewhere = |it: usize| {
         let replica = &facts.nodes[it];
         replica.error.is_some() || replica.region != facts.nodes[index].region
     };
     if has_running_replica && !facts.lacks_quorum() && facts.replicas_of(index).all(is_elsewhere) {
         "Another region takes over by itself after cluster-region-failover-delay, if a replica there is recent enough. If none does, start this node, or run `almandine failover`, which shows what may be lost."
-    } else if has_running_replica && !facts.lacks_quorum() {
+    } else if has_running_replica && !facts.lacks_quorum() && !is_durable {
         "Start it now: in async mode, a replica with older data or none may take over after cluster-return-timeout. To promote one sooner, run `almandine failover`, which shows what may be lost."
     } else {
         "Start it. If no replica takes over, run `almandine failover`, which shows what may be lost."

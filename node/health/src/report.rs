@@ -223,6 +223,9 @@ pub struct Vitals {
     /// The policy is `noeviction`, or no key may be evicted under it.
     pub refuses_when_full: bool,
     pub has_failed_save: bool,
+    /// The node stays loading until another member has a complete copy.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_damaged_files: bool,
     pub has_failed_index: bool,
     pub has_unapplied_settings: bool,
     pub has_failed_verification: bool,

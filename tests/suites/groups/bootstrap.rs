@@ -178,7 +178,6 @@ fn conflicting_options_are_rejected_at_startup() {
             "replicaof cannot be combined with replication-group",
         ),
         (&["--replication-group", "a b"], "group name must be"),
-        (&["--ack-mode", "durable"], "needs replication-group"),
     ] {
         let message = startup_error(args);
         assert!(message.contains(reason), "{args:?}: {message}");

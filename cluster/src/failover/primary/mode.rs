@@ -1,7 +1,7 @@
 //! Which `ack-mode` a primary gives its shard.
 //!
-//! A primary that is configured as durable makes its shard durable. Only a change of the setting on the running primary
-//! makes it async again. A deployment that has chosen async mode stays so under a successor that has no setting.
+//! A primary that is configured as durable makes its shard durable. Only the cluster-wide setting, or a change on the
+//! running primary, makes it async again. A deployment that has chosen async mode stays so under a successor that has no setting.
 
 use crate::failover::{Context, LocalView};
 use crate::topology::{AckMode, Shard, Topology};
@@ -36,6 +36,11 @@ impl ModeChoice {
 
     /// Returns the mode that the shard should have.
     pub(super) fn wanted(&self, shard: &Shard, local: &LocalView) -> AckMode {
+        // The primary may have failed before it could act on the setting.
+        let is_set_to_async = local.topology().is_some_and(|it| it.is_set_to_async());
+        if is_set_to_async && local.is_current() && local.settings().ack_mode == AckMode::Async {
+            return AckMode::Async;
+        }
         let yields_to_choice = local.settings().is_durable_by_default()
             && local.topology().is_some_and(|it| it.has_chosen_async());
         match self.wanted {

@@ -198,6 +198,7 @@ fn vitals(shared: Shared<'_>, report: &NodeReport, lag_ms: u64) -> Vitals {
         }),
         disk: report.health.disk,
         refuses_when_full: node.engine_limits.cannot_evict.load(Relaxed),
+        has_damaged_files: saves.has_damaged_files,
         has_failed_index: node.indexes.has_failed.load(Relaxed),
         has_failed_save: saves.snapshot.has_failed || saves.rewrite.has_failed,
         has_unapplied_settings: report.settings.as_ref().is_some_and(|it| it.unapplied > 0),

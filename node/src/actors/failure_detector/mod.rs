@@ -32,6 +32,7 @@ use almandine_cluster::id::NodeId;
 
 use almandine_engine::cluster::DetectorStatus;
 use almandine_engine::node::Node;
+use almandine_health::Promise;
 use tracing::{debug, info};
 
 use self::messages::{DetectorReport, ShutdownReady};
@@ -59,6 +60,8 @@ pub struct FailureDetectorActor {
     exited: BTreeSet<NodeId>,
     authority: Authority,
     reasons: Reasons,
+    /// It changes with the shard's mode, which the node does not know yet when it first logs it.
+    promise: Promise,
     /// The uptime at the last tick.
     ticked_at: Option<u64>,
     /// The shutdown attempt that is waiting for a switchover, and the actor to notify.
@@ -75,6 +78,7 @@ impl FailureDetectorActor {
         exit_guard: ExitGuard,
     ) -> Self {
         FailureDetectorActor {
+            promise: node.promise(),
             node,
             gates,
             config,
@@ -249,6 +253,14 @@ impl FailureDetectorActor {
         }
     }
 
+    fn log_promise(&mut self) {
+        let promise = self.node.promise();
+        if promise != self.promise {
+            self.promise = promise;
+            info!("{promise}");
+        }
+    }
+
     fn detect_pause(&mut self) {
         let now = self.node.uptime_ms();
         let paused_ms = now - self.ticked_at.replace(now).unwrap_or(now);
@@ -268,6 +280,7 @@ impl FailureDetectorActor {
         self.handle_event(Event::Observed(inputs::health_sample(&self.node)));
         self.report_replication();
         self.publish_status();
+        self.log_promise();
         // This copies an entry for every member, so it is not done on every tick.
         if cycle != self.driver.failover().map(Failover::cycle) {
             self.publish_peers();

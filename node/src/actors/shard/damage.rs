@@ -33,9 +33,10 @@ impl ShardActor {
         warn!(%error, cause, "The data files are damaged; waiting for a member of the shard that has a complete copy");
         if may_have_continued_alone(&self.node) {
             warn!(
-                "This primary may have acknowledged writes without its replica; to continue with the replica's data, run `almandine failover`"
+                "This primary may have acknowledged writes without its replica; repair its files, or run `almandine failover` on the replica to continue with the data there"
             );
         }
+        self.node.persistence.lock().has_damaged_files = true;
         self.engine.with(|engine| engine.discard_loaded());
         self.await_complete_copy(damaged.to_owned(), ctx);
     }
@@ -57,6 +58,7 @@ impl ShardActor {
                 std::process::exit(1);
             }
         }
+        self.node.persistence.lock().has_damaged_files = false;
         ctx.address().do_send(Load);
     }
 }

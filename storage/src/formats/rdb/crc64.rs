@@ -1,5 +1,7 @@
 //! The checksum of RDB files and DUMP payloads: CRC-64/Jones as used by Redis (reflected, initial value 0).
 
+use std::io::{self, BufRead, BufReader, Read};
+
 use crc_fast::CrcAlgorithm::Crc64Redis;
 use crc_fast::Digest;
 
@@ -26,6 +28,29 @@ impl std::fmt::Debug for Checksum {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Checksum({:x})", self.value())
     }
+}
+
+/// Returns whether an RDB file of `length` bytes is damaged, whatever types it holds. Without a checksum, only a missing
+/// end shows that. A compressed file has its codec's checksum instead.
+///
+/// # Errors
+/// Returns the first I/O error.
+pub fn fails_checksum(file: impl Read, length: u64) -> io::Result<bool> {
+    const EOF: u8 = 0xff;
+    let mut contents = BufReader::new(file).take(length.saturating_sub(8));
+    if contents.fill_buf()?.starts_with(super::envelope::MAGIC) {
+        return Ok(false);
+    }
+    let (mut checksum, mut last) = (Checksum::new(), 0);
+    while let block @ [.., end] = contents.fill_buf()? {
+        checksum.add(block);
+        last = *end;
+        let read = block.len();
+        contents.consume(read);
+    }
+    let mut stored = [0; 8];
+    contents.into_inner().read_exact(&mut stored)?;
+    Ok(last != EOF || ![0, checksum.value()].contains(&u64::from_le_bytes(stored)))
 }
 
 pub(super) fn checksum(bytes: &[u8]) -> u64 {

@@ -46,6 +46,7 @@ pub(crate) mod zipmap;
 pub use crate::primitives::access::Usage;
 pub use batch::{Batch, Decoded};
 pub use builder::RdbBuilder;
+pub use crc64::fails_checksum;
 pub use dump::{
     DumpError, dump, dump_for, dump_functions, dump_to_move, payload_version, restore,
     restore_functions,

@@ -75,7 +75,7 @@ pub(super) fn plan(deployment: &Deployment, choices: &Choices<'_>) -> Result<Vec
     let mut repairs = Vec::new();
     for primary in affected {
         let shard = deployment.replicas_of(primary).chain([primary]);
-        let survivors = shard.filter(|node| node.info.is_ok());
+        let survivors = shard.filter(|it| it.info.is_ok() && !it.health.vitals.has_damaged_files);
         let survivors = Vec::from_iter(survivors);
         let best = survivors.iter().copied().max_by_key(|node| Rank {
             is_chosen: chosen.contains(node),
@@ -151,7 +151,9 @@ fn check_nodes(deployment: &Deployment, choices: &Choices<'_>) -> Result<()> {
             (Ok(_), _) if node.is_suspected => bail!(
                 "{node} is running but cut off from its peers; repair the network, or stop it first"
             ),
-            (_, State::Loading) => bail!("{node} is still loading its data; wait for it"),
+            (_, State::Loading) if !node.health.vitals.has_damaged_files => {
+                bail!("{node} is still loading its data; wait for it")
+            }
             // Without a quorum, nodes do not learn about the failure of every non-voter.
             (Err(reason), State::Unreachable) if node.is_voter() || !deployment.lacks_quorum() => {
                 bail!("{node} seems to be running, but cannot be queried: {reason}")

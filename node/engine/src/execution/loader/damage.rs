@@ -9,7 +9,7 @@ use almandine_cluster::planted::Bug;
 use almandine_resources::moment::now_ms;
 use almandine_storage::formats::aof::{LogError, ReadError, Scan, Verdict};
 use almandine_storage::formats::disk::{Disk, RealDisk, sync_parent};
-use almandine_storage::formats::rdb::DecodeError;
+use almandine_storage::formats::rdb::{DecodeError, fails_checksum};
 use tracing::warn;
 
 use super::corrupt_tail::save_tail;
@@ -111,14 +111,18 @@ impl LoadError {
             | LoadError::File(path, ReadError::Format { .. })
             | LoadError::Torn(path, ..) => Some(path),
             LoadError::Snapshot(path, error) => {
-                let is_intact = matches!(
-                    error.cause,
-                    DecodeError::Io(_)
-                        | DecodeError::Version(_)
-                        | DecodeError::Unsupported(_)
-                        | DecodeError::UnknownType(_)
-                );
-                (!is_intact).then_some(path)
+                let is_damaged = match error.cause {
+                    DecodeError::Io(_) => false,
+                    // Damage can look like a type or a version from elsewhere.
+                    DecodeError::Version(_)
+                    | DecodeError::Unsupported(_)
+                    | DecodeError::UnknownType(_) => {
+                        let check = || fails_checksum(RealDisk.read(path)?, RealDisk.length(path)?);
+                        check().is_ok_and(|fails| fails)
+                    }
+                    _ => true,
+                };
+                is_damaged.then_some(path)
             }
             _ => None,
         }

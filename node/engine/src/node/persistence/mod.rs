@@ -48,6 +48,8 @@ pub struct State {
     pub follows_clean_stop: bool,
     /// The data loaded at this start provably contains every write that earlier processes acknowledged or confirmed.
     pub has_synced_aof: bool,
+    /// The files are damaged, and the node waits for another member's copy before it moves them aside.
+    pub has_damaged_files: bool,
     /// Keys loaded from the snapshot at startup, and keys skipped as expired.
     pub loaded: (u64, u64),
     /// The expected size in bytes of a snapshot of the current dataset.
@@ -136,6 +138,7 @@ impl PersistenceStatus {
                 required_after: None,
                 follows_clean_stop: false,
                 has_synced_aof: false,
+                has_damaged_files: false,
                 loaded: (0, 0),
                 snapshot_size: 0,
                 loading: None,

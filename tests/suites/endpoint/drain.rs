@@ -76,7 +76,8 @@ fn a_client_that_keeps_sending_gets_the_reply_to_every_applied_write() {
 
     let mut replies = String::new();
     stream.read_to_string(&mut replies).expect("an orderly end");
-    stream.shutdown(Shutdown::Both).expect("an open socket");
+    // It fails if a further request has already drawn a reset, which ends the sender too.
+    let _ = stream.shutdown(Shutdown::Both);
     sending.join().expect("no panic");
     let last = replies
         .lines()

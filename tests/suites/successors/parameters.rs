@@ -61,10 +61,10 @@ fn change(pair: &mut Pair, settings: &[(&str, String)]) {
     let words = settings
         .iter()
         .flat_map(|(name, value)| [*name, value.as_str()]);
-    // A plain CONFIG SET would give the password and the settings of databases to the primary too.
-    let is_shared = settings
-        .iter()
-        .any(|it| it.0.starts_with("database-") || it.0.starts_with("requirepass"));
+    // A plain CONFIG SET would give the password, the mode and the settings of databases to the primary too.
+    let is_shared = settings.iter().any(|it| {
+        it.0.starts_with("database-") || it.0.starts_with("requirepass") || it.0 == "ack-mode"
+    });
     let local = ["CLUSTER", "SETTINGS", "LOCAL"]
         .into_iter()
         .filter(|_| is_shared);

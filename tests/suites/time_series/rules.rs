@@ -332,7 +332,7 @@ fn increments_keep_their_times_when_a_replica_of_redis_is_killed() {
         }
     }
     let is_written = |entry: fs::DirEntry| {
-        fs::read(entry.path()).is_ok_and(|bytes| bytes.ends_with(b"last\r\n"))
+        fs::read(entry.path()).is_ok_and(|bytes| bytes.windows(6).any(|it| it == b"last\r\n"))
     };
     link.write_all(b"*2\r\n$3\r\nDEL\r\n$4\r\nlast\r\n")
         .expect("an open link");

@@ -191,7 +191,10 @@ impl FailureDetectorActor {
     /// Reports the replicas' progress to the state machine, if this node is a primary.
     fn report_replication(&mut self) {
         let view = self.driver.view();
-        if view.is_some_and(|it| it.log.topology.is_primary(it.myself)) {
+        if let Some(view) = view.filter(|it| it.log.topology.is_primary(it.myself)) {
+            // Another site or an external primary waits for the in-sync set too, although no client does.
+            let has_other_site = view.log.topology.site().is_some()
+                || (view.own_shard()).is_some_and(|it| it.external_primary.is_some());
             let node = &self.node;
             // Read the replicas' offsets first, so that none appears to be ahead of the journal.
             let replicas = node.replication.confirmed();
@@ -207,7 +210,7 @@ impl FailureDetectorActor {
                 offset,
                 leaving: leaving.collect(),
                 is_isr_timeout_extended: node.replication.grace.is_active(&node.journal),
-                has_unconfirmed_writes: node.journal.has_unconfirmed_writes(),
+                has_unconfirmed_writes: has_other_site || node.journal.has_unconfirmed_writes(),
                 replicas,
             };
             self.handle_event(Event::ReplicationProgress(progress));

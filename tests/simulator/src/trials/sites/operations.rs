@@ -223,6 +223,8 @@ fn unlink_replicas(site: &mut Trial) -> Done {
         replica.call("CONFIG SET masteruser unknown masterauth wrong")?;
     }
     site.nodes[0].call("CLIENT KILL TYPE replica")?;
+    // The last replicas leave the set only when something waits for them.
+    site.nodes[0].call("PUBLISH unlinked 1")?;
     site.wait("the in-sync set to be empty", |site| {
         site.nodes[0].info("replication", "insync_replicas") == "0"
     })

@@ -5,7 +5,7 @@
 //! modes and under both values of `two-node-policy`. At each step, including every Raft message and commit, either node
 //! is killed, falls silent or is partitioned; after a kill the survivor may restart too. It must accept writes within
 //! eight seconds, or after one `CLUSTER FAILOVER FORCE` or `REPLICAOF NO ONE`, which `-v` reports as `forced`. Those
-//! writes must outlast the other node's return.
+//! writes must outlast the other node's return. No node is forced while a partitioned durable primary continues alone.
 //!
 //! `reverse-failover` kills the primary as soon as the other node reports its link as up, and forces that node. The old
 //! primary then returns, and is forced in turn.
@@ -265,6 +265,11 @@ impl Deployment {
         let deadline = Instant::now() + OPERATOR_DELAY;
         while !accepts_write(trial, survivor) {
             if Instant::now() > deadline {
+                // FORCE states that the other node is down. One that continues alone is the true survivor.
+                let is_durable = trial.setting.mode == Mode::Durable;
+                if kind == Kind::Partition && is_durable && accepts_write(trial, victim) {
+                    return self.recover(trial, survivor, kind, false, options);
+                }
                 if !may_force {
                     return Err("the primary has not resumed by itself".to_owned());
                 }

@@ -271,7 +271,9 @@ fn return_to_a_shard_that_waits(stage: &mut Stage, primary: usize, has_restarted
     stage.start(primary);
     let has_aof = stage.setting.persistence == Persistence::Aof;
     // Without an AOF, durable mode keeps a write only while some member keeps running.
-    if stage.setting.mode == Mode::Durable && !has_aof && !has_restarted {
+    // A primary without any files cannot have it any more, so the shard must not wait for an operator.
+    let has_snapshots = has_files(stage.setting) && !has_aof;
+    if stage.setting.mode == Mode::Durable && has_snapshots && !has_restarted {
         // Acknowledged writes are gone, and only an operator may accept that.
         if stage.serves_within(stage.recovery()) {
             return stage.expect_no_loss();

@@ -121,8 +121,13 @@ fn check_that_data_files_stay_shared(group: Option<u32>) {
             assert_eq!(access(&path), expected, "{path:?} after {operation}");
         }
     };
+    let manifest = || fs::read(dir.path(MANIFEST)).unwrap();
     for line in ["SAVE", "DEBUG RELOAD", "FLUSHALL"] {
+        let before = manifest();
         run(&mut client, &[line]);
+        // DEBUG RELOAD records its snapshot in the manifest after the reply.
+        let is_recorded = || line != "DEBUG RELOAD" || manifest() != before;
+        assert!(wait_until(TIMEOUT, is_recorded));
         check(line);
     }
     let resync = format!("REPLICAOF 127.0.0.1 {}", primary.address().port());

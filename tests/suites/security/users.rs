@@ -334,6 +334,8 @@ fn deleting_replica_user_stops_replication() {
             info.is_some_and(|info| info_field(&info, "connected_slaves") == Some(expected))
         })
     };
+    let has_synced = || call(&mut replica.client(), "GET a") == Value::NilBulk;
+    assert!(wait_until(TIMEOUT, has_synced), "{}", replica.log());
     assert!(count("1"), "{}", replica.log());
     assert_eq!(
         call(&mut primary.client(), "ACL DELUSER replica"),

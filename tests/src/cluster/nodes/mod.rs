@@ -300,7 +300,8 @@ impl Cluster {
     pub fn aof_size(&self, number: usize) -> std::io::Result<u64> {
         let mut size = 0;
         for file in std::fs::read_dir(self.nodes[number].dir.path("appendonlydir"))? {
-            size = size.max(file?.metadata()?.len());
+            // A temporary file may have been renamed meanwhile.
+            size = size.max(file?.metadata().map_or(0, |it| it.len()));
         }
         Ok(size)
     }

@@ -46,6 +46,8 @@ enum LocalRole {
 pub struct SlotOwner {
     pub shard: ShardId,
     pub primary: Target,
+    /// Whether this node has taken the primary's address, as after the loss of its disk.
+    is_displaced: bool,
 }
 
 /// The destination of a redirection.
@@ -134,8 +136,11 @@ impl View<'_> {
                 let (first, last) = range.into_inner();
                 routing.owners[usize::from(first)..=usize::from(last)].fill(index);
             }
-            let primary = self.target(shard);
-            routing.shards.push(SlotOwner { shard: id, primary });
+            routing.shards.push(SlotOwner {
+                shard: id,
+                primary: self.target(shard),
+                is_displaced: self.has_taken_address_of(shard.primary),
+            });
             match role {
                 Some(Role::Primary(own)) if own == id => {
                     routing.local_role = LocalRole::Primary(index)
@@ -163,6 +168,14 @@ impl View<'_> {
             }
         }
         routing
+    }
+
+    fn has_taken_address_of(&self, other: NodeId) -> bool {
+        let bus = |node| {
+            let address = &self.topology.member(node)?.address;
+            Some((address.ip?, address.bus_port))
+        };
+        other != self.myself && bus(other).is_some_and(|it| bus(self.myself) == Some(it))
     }
 
     fn target(&self, shard: &Shard) -> Target {
@@ -262,13 +275,15 @@ impl Routing {
             }
         }
         let reads_here = call.is_readonly || call.is_shard_pubsub;
-        match reads_here && !call.is_write && self.local_role == LocalRole::Replica(owner) {
-            true => Ok(()),
-            false => Err(Redirection::Moved {
-                slot,
-                to: &slot_owner.primary,
-            }),
+        if reads_here && !call.is_write && self.local_role == LocalRole::Replica(owner) {
+            return Ok(());
         }
+        // A client would follow MOVED back to this node until it gives up.
+        if slot_owner.is_displaced {
+            return Err(Redirection::Down(Down::Cluster));
+        }
+        let to = &slot_owner.primary;
+        Err(Redirection::Moved { slot, to })
     }
 
     fn route_owned(

@@ -105,10 +105,15 @@ fn reference_route(
     if reads_here && is_replica && !call.is_write {
         return "OK".to_owned();
     }
-    match shard.primary == view.myself {
-        true => "OK".to_owned(),
-        false => format!("MOVED {slot} {}", address(owner)),
+    if shard.primary == view.myself {
+        return "OK".to_owned();
     }
+    // Unlike Redis, a node sends no client back to its own address.
+    let [own, other] = [view.myself, shard.primary].map(|it| &topology.members()[&it].address);
+    if own.ip.is_some() && (own.ip, own.bus_port) == (other.ip, other.bus_port) {
+        return "Down(Cluster)".to_owned();
+    }
+    format!("MOVED {slot} {}", address(owner))
 }
 
 /// Returns a random topology in which most slots have an owner and many are migrating.

@@ -258,3 +258,13 @@ fn keys_are_counted_as_redis_counts_them() {
     assert_eq!(of(&[(b"k", false), (b"l", true)]), PARTLY_PRESENT);
     assert_eq!(of(&[]), Presence::default());
 }
+
+#[test]
+fn a_node_at_the_address_of_a_lost_primary_does_not_redirect_to_itself() {
+    let (mut topology, wiped) = (three(), NodeId::new([0x0f; 20]));
+    topology.admit(shard(wiped), admission(wiped, 20));
+    let routing = routing_of(&topology, wiped);
+    let reply = |key| route(&routing, &[Slot::of(key)], READ, PRESENT);
+    assert_eq!(reply(KEY_ON_C), "Down(Cluster)");
+    assert!(reply(KEY_ON_A).starts_with("MOVED"));
+}

@@ -134,6 +134,9 @@ fn a_node_does_not_load_the_aof_of_its_neighbour() {
             .run()
     };
     run(&dir, "yes", &["SET k 1"]);
+    let start = ServerBuilder::new(Server::Almandine).own_defaults();
+    let start = start.dir(&dir).args(["--dbfilename", "b.rdb"]);
+    assert_refused(start.run(), "its own appenddirname or appendfilename");
     let node = neighbour("no").expect("the node starts");
     assert_eq!(
         node.client().line("GET k").expect("a reply"),

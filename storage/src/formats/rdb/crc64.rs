@@ -70,4 +70,16 @@ mod tests {
         text.chunks(5).for_each(|part| parts.add(part));
         assert_eq!(parts.value(), checksum(text));
     }
+
+    #[test]
+    fn a_changed_or_shortened_file_fails_its_checksum() {
+        let fails = |file: &[u8]| fails_checksum(file, file.len() as u64).unwrap();
+        let contents = b"REDIS0099unknown\xff".as_slice();
+        let mut file = [contents, &checksum(contents).to_le_bytes()].concat();
+        assert!(!fails(&file));
+        assert!(fails(&file[..file.len() - 3]));
+        file[10] ^= 1;
+        assert!(fails(&file));
+        assert!(!fails(&[contents, &[0; 8]].concat()), "rdbchecksum no");
+    }
 }

@@ -67,9 +67,9 @@ impl fmt::Display for LoadError {
             ),
             LoadError::Shared { snapshot, aof } => write!(
                 f,
-                "the AOF '{1}' was written with another dbfilename, and is unrelated to the snapshot '{0}'; nothing was \
-                 changed. If nodes share this directory, give each its own appenddirname or appendfilename. Otherwise \
-                 move the one that you do not want to load out of the directory",
+                "the AOF '{1}' was written with another dbfilename than '{0}'; nothing was changed. If nodes share this \
+                 directory, give each its own appenddirname or appendfilename. To load the AOF, move any '{0}' out of \
+                 the directory and set appendonly yes. To do without the AOF, move '{1}' out of it",
                 snapshot.display(),
                 aof.display()
             ),

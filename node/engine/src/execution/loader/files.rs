@@ -68,11 +68,19 @@ impl Files {
             return Ok(Files::without_aof(params, Vec::new()));
         };
         let closed_at = Log::take_end_marker(&RealDisk, dir, &mut manifest);
-        let newest =
-            match candidates == Candidates::Both && has_snapshot(params) && !is_decided_by_flag {
-                true => newest::choose(&manifest, dir, closed_at, params),
-                false => Newest::Aof,
-            };
+        let newest = if candidates == Candidates::Aof || is_decided_by_flag {
+            Newest::Aof
+        } else if has_snapshot(params) {
+            newest::choose(&manifest, dir, closed_at, params)
+        } else if may_write
+            && newest::names_other_snapshot(&manifest, params)
+            && !params.has_explicit_aof()
+        {
+            // The neighbour is stopped, or its lock would have ended this start.
+            Newest::Neighbour
+        } else {
+            Newest::Aof
+        };
         let is_legacy = dir.as_os_str().is_empty();
         let snapshot = PathBuf::from(&params.dbfilename);
         let aof = match is_legacy {

@@ -30,7 +30,7 @@ pub(super) enum Newest {
     Snapshot,
     /// Either may hold the data that the operator wants.
     Unknown,
-    /// The AOF was written with another `dbfilename`, and has nothing in common with the snapshot.
+    /// The AOF was written with another `dbfilename`, and no snapshot shows that it belongs to this node.
     Neighbour,
 }
 

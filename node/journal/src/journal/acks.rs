@@ -210,20 +210,20 @@ impl Journal {
         })
     }
 
-    /// Records whether the AOF has yet to store the dataset of the last full resync.
-    pub fn set_resync_unstored(&self, is_unstored: bool) {
-        self.is_resync_unstored
+    /// Records whether the AOF has yet to store the dataset, after a full resync or while it is replaced in place.
+    pub fn set_dataset_unstored(&self, is_unstored: bool) {
+        self.is_dataset_unstored
             .store(is_unstored, Ordering::Release);
         self.wake_aof_waiters();
     }
 
     /// Returns the offset that a replica may confirm to a primary that waits for it.
     pub fn confirmable_offset(&self, durability: AofDurability) -> u64 {
-        match durability == AofDurability::Synced && self.is_resync_unstored.load(Ordering::Acquire)
-        {
-            true => 0,
-            false => self.locally_durable_offset(durability),
+        let is_unstored = self.is_dataset_unstored.load(Ordering::Acquire);
+        if is_unstored && durability == AofDurability::Synced {
+            return 0;
         }
+        self.locally_durable_offset(durability)
     }
 
     /// Returns the offset up to which this node's local copy satisfies `durability`.
@@ -379,11 +379,22 @@ mod tests {
     fn a_replica_that_fsyncs_confirms_nothing_until_its_resync_is_stored() {
         let journal = journal();
         journal.push(b"12345");
-        journal.set_resync_unstored(true);
+        journal.set_dataset_unstored(true);
         assert_eq!(journal.confirmable_offset(AofDurability::Synced), 0);
         assert_eq!(journal.confirmable_offset(AofDurability::Written), 5);
-        journal.set_resync_unstored(false);
+        journal.set_dataset_unstored(false);
         assert_eq!(journal.confirmable_offset(AofDurability::Synced), 5);
+    }
+
+    #[test]
+    fn an_aof_that_holds_another_dataset_has_fsynced_nothing() {
+        let journal = journal();
+        journal.push(b"12345");
+        journal.set_aof_enabled(true);
+        journal.set_dataset_unstored(true);
+        assert_eq!(journal.synced_offset(), Some(0));
+        journal.set_dataset_unstored(false);
+        assert_eq!(journal.synced_offset(), Some(5));
     }
 
     #[test]

@@ -64,8 +64,8 @@ pub struct Journal {
     forced_offset: AtomicU64,
     /// See [`Journal::require_fsync`].
     requires_fsync: AtomicBool,
-    /// Whether the AOF has yet to store the dataset of the last full resync.
-    is_resync_unstored: AtomicBool,
+    /// Whether the AOF has yet to store the dataset, after a full resync or while it is replaced in place.
+    is_dataset_unstored: AtomicBool,
     /// Whether the AOF's disk has been full for so long that replies have stopped waiting for it.
     is_disk_full: AtomicBool,
     /// Offset written to the sockets of all caught-up replicas, or `u64::MAX` if there are none.
@@ -156,7 +156,7 @@ impl Journal {
             forces_fsync: AtomicBool::new(false),
             forced_offset: AtomicU64::new(0),
             requires_fsync: AtomicBool::new(false),
-            is_resync_unstored: AtomicBool::new(false),
+            is_dataset_unstored: AtomicBool::new(false),
             is_disk_full: AtomicBool::new(false),
             sent: AtomicU64::new(u64::MAX),
             confirmed: AtomicU64::new(u64::MAX),
@@ -441,6 +441,9 @@ impl Journal {
     /// Returns the offset up to which a restart after a power loss would load the AOF, if it would load it at all.
     pub fn synced_offset(&self) -> Option<u64> {
         let has_base = self.aof_has_base.load(Ordering::Acquire);
+        if has_base && self.is_dataset_unstored.load(Ordering::Acquire) {
+            return Some(0);
+        }
         has_base.then(|| self.synced.load(Ordering::Acquire))
     }
 

@@ -119,6 +119,8 @@ impl Handler<DiscardAof> for PersistenceActor {
         warn!(
             "The volume has no space for an AOF rewrite; the primary has this data on disk, so the AOF is replaced in place"
         );
+        // Without an AOF, the replica would confirm writes from memory.
+        me.node.journal.set_dataset_unstored(true);
         me.close_aof();
         // Until the new AOF is complete, the node must not look healthy or accept writes as a primary.
         let reason = "MISCONF The AOF is being replaced after its volume was full";

@@ -179,7 +179,7 @@ impl Handler<Replace> for PersistenceActor {
             me.step(Machine::cancel);
         }
         let params = me.node.params();
-        me.node.journal.set_resync_unstored(params.appendonly);
+        me.node.journal.set_dataset_unstored(params.appendonly);
         // `appendonly` can change during a full resync, and a diskless load that started without it has stored no snapshot.
         if !me.machine.has_base() || !params.appendonly || !RealDisk.exists(&base) {
             return me.step(|machine| machine.replace(None));
@@ -229,7 +229,7 @@ impl Persistence {
         match aof.replace(&base, start, id_spans(&self.node.journal.history())) {
             Ok(()) => {
                 remove_obsolete_files(aof);
-                self.node.journal.set_resync_unstored(false);
+                self.node.journal.set_dataset_unstored(false);
                 // The new base must not count as growth that triggers a rewrite.
                 let size = aof.size();
                 self.step(|machine| machine.base_installed(size));

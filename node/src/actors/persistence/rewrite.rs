@@ -139,7 +139,7 @@ impl Persistence {
         }
         let size = aof.size();
         remove_obsolete_files(aof);
-        self.node.journal.set_resync_unstored(false);
+        self.node.journal.set_dataset_unstored(false);
         publish_files(&self.node, self.machine.files());
         self.release_space();
         info!(bytes = size, "Background AOF rewrite finished successfully");

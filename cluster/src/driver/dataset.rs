@@ -60,6 +60,7 @@ pub struct Dataset {
     provenance: Provenance,
     /// How many full resyncs are replacing the data. One that a role change has cancelled can overlap with the next.
     replacements: usize,
+    is_foreign: bool,
 }
 
 impl Dataset {
@@ -68,7 +69,13 @@ impl Dataset {
         Dataset {
             provenance,
             replacements: 0,
+            is_foreign: false,
         }
+    }
+
+    /// Whether the node was a replica at the last observation, with data that is not known to come from its shard.
+    pub fn is_foreign(&self) -> bool {
+        self.is_foreign
     }
 
     /// Returns the lineage to persist before a full resync with this replication ID replaces the data. Its history can be
@@ -137,6 +144,7 @@ impl Dataset {
             Some((_, shard)) => self.position_in_shard(myself, topology, shard, observed),
             None => (Position::default(), true),
         };
+        self.is_foreign = !is_valid && !topology.is_primary(myself);
         // A node that has just joined a shard still sees its previous one, while the Raft leader already sees it as a
         // replica. Reporting priority 0 keeps it from being promoted meanwhile.
         let is_in_active_shard =

@@ -102,6 +102,10 @@ impl DetectorDriver {
         self.member.as_ref()?.data
     }
 
+    pub fn has_foreign_data(&self) -> bool {
+        (self.member.as_ref()).is_some_and(|it| it.dataset.is_foreign())
+    }
+
     pub fn is_silent(&self, node: NodeId) -> bool {
         self.silent.contains_key(&node)
     }

@@ -120,6 +120,8 @@ pub struct HealthSample {
     pub syncs_writes: bool,
     /// Whether it did so up to the end of its previous process, so that its files had every write that it has confirmed.
     pub has_synced_aof: bool,
+    /// Whether it has acknowledged writes, in this process or an earlier one, that an in-sync replica may still lack.
+    pub has_continued_alone: bool,
     /// Whether the node has neither an AOF nor save points.
     pub is_diskless: bool,
     /// Whether the node's previous process stopped cleanly, with all of its data in its files.

@@ -289,13 +289,9 @@ impl LocalView {
 
     /// How many nodes the shard of `primary` needs to accept writes, with this node's settings.
     pub(super) fn write_quorum(&self, primary: NodeId) -> usize {
-        let settings = &self.settings;
-        let is_automatic = settings.has_auto_min_insync && settings.ack_mode == AckMode::Durable;
-        let shard = self.shard_of_primary(primary).filter(|_| is_automatic);
-        let automatic = shard
-            .zip(self.topology())
-            .map(|(id, it)| it.auto_min_insync(id));
-        settings.write_quorum().max(automatic.unwrap_or(1))
+        let shard = self.topology().zip(self.shard_of_primary(primary));
+        self.settings
+            .write_quorum(shard.map(|(it, id)| (&**it, id)))
     }
 
     /// The size that `leader/replacement.rs` maintains. CLUSTER LAYOUT overrides the parameters, and leaves that job to

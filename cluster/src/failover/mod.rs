@@ -11,6 +11,7 @@
 //!                in_sync.rs          which replicas its replies wait for
 //!                lags.rs             which of them lag
 //!                minimum.rs          how many of them it needs
+//!                solo.rs             whether the primary of a pair may do without its replica
 //!                mode.rs             whether it waits for any
 //!                readmission.rs      how long a failing replica stays out of that set
 //!                predecessor.rs      after a promotion without complete data
@@ -122,7 +123,7 @@ pub use message::{
 pub use primary::{Authority, Reason, ReplicationProgress, ShutdownOutcome};
 pub use progress::{Cause, FailoverRecord, Stage, Step, SwitchoverState};
 pub use replica::TIMEOUT_MS as SWITCHOVER_TIMEOUT_MS;
-pub use settings::{Settings, ShardSize, Timeout, TwoNodePolicy};
+pub use settings::{MinInSync, Settings, ShardSize, Timeout, TwoNodePolicy};
 pub use standing::Standing;
 pub use voter::LEASE_MAX_MS;
 pub use voter_sets::VoterSets;
@@ -214,6 +215,11 @@ impl Failover {
     /// Returns whether a quorum is reachable, counting this node if it is a voter.
     pub fn reaches_quorum(&self) -> bool {
         self.detector.reaches_quorum(&self.local)
+    }
+
+    /// Returns the replicas that may be promoted, and that the primary of a pair has stopped waiting for all the same.
+    pub fn left_behind(&self) -> BTreeSet<NodeId> {
+        self.primary.left_behind()
     }
 
     /// Returns the state of this node's switchover, as in Redis's `master_failover_state`.

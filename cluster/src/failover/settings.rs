@@ -1,7 +1,8 @@
 //! The parameters that govern failure detection and failover.
 
 use super::SWITCHOVER_TIMEOUT_MS;
-use crate::topology::AckMode;
+use crate::id::ShardId;
+use crate::topology::{AckMode, Topology};
 
 /// The behaviour of a primary that starts while the other of two voters is down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +33,26 @@ pub enum ShardSize {
     Group,
 }
 
+/// `min-insync`: with fewer in-sync nodes (those that have every acknowledged write), counting the primary, pending
+/// writes are not acknowledged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MinInSync {
+    /// Two copies, if that leaves a data node to spare.
+    Auto,
+    Fixed(usize),
+}
+
+impl MinInSync {
+    /// Returns the number of nodes that `shard` needs. Without a shard, `Auto` asks for one.
+    pub fn nodes(self, shard: Option<(&Topology, ShardId)>) -> usize {
+        match (self, shard) {
+            (MinInSync::Fixed(nodes), _) => nodes,
+            (MinInSync::Auto, Some((topology, id))) if topology.replicas(id).count() >= 2 => 2,
+            (MinInSync::Auto, _) => 1,
+        }
+    }
+}
+
 /// Runtime configuration of failure detection and failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
@@ -60,11 +81,7 @@ pub struct Settings {
     pub ack_mode: AckMode,
     /// Whether the operator has set `ack-mode`.
     pub is_ack_mode_explicit: bool,
-    /// `min-insync`: with fewer in-sync nodes (those that have every acknowledged write), counting the primary, pending
-    /// writes are not acknowledged.
-    pub min_insync: usize,
-    /// Whether `min-insync` is `auto`, which raises it from 1 in a large shard.
-    pub has_auto_min_insync: bool,
+    pub min_insync: MinInSync,
     /// `min-replicas-to-write`.
     pub min_replicas: usize,
     /// `isr-timeout`: how long an in-sync replica may lag.
@@ -86,9 +103,9 @@ impl Settings {
     }
 
     /// How many nodes a shard needs to accept writes.
-    pub(super) fn write_quorum(&self) -> usize {
+    pub(super) fn write_quorum(&self, shard: Option<(&Topology, ShardId)>) -> usize {
         let in_sync = match self.ack_mode {
-            AckMode::Durable => self.min_insync,
+            AckMode::Durable => self.min_insync.nodes(shard),
             AckMode::Async => 1,
         };
         in_sync.max(1 + self.min_replicas)
@@ -111,8 +128,7 @@ impl Default for Settings {
             two_node_policy: TwoNodePolicy::PrimarySurvives,
             ack_mode: AckMode::Async,
             is_ack_mode_explicit: true,
-            min_insync: 1,
-            has_auto_min_insync: false,
+            min_insync: MinInSync::Fixed(1),
             min_replicas: 0,
             isr_timeout_ms: 1000,
             migration_barrier: Some(1),

@@ -77,11 +77,6 @@ impl Shard {
 }
 
 impl Topology {
-    /// Returns what `min-insync auto` means in a shard: two copies, if that leaves a data node to spare.
-    pub fn auto_min_insync(&self, id: ShardId) -> usize {
-        if self.replicas(id).count() >= 2 { 2 } else { 1 }
-    }
-
     /// Whether no shard with slots is durable.
     pub(crate) fn is_async(&self) -> bool {
         let mut shards = self.shards.values();

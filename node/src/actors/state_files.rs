@@ -12,6 +12,11 @@ pub(super) fn path(params: &Params, extension: &str) -> PathBuf {
     Path::new(&params.cluster_config_file).with_added_extension(extension)
 }
 
+/// Returns the path of the record that the primary of a pair has continued alone; see `failure_detector/solo_record.rs`.
+pub(super) fn solo_record_path(params: &Params) -> PathBuf {
+    path(params, "alone")
+}
+
 /// Removes such a file durably, if it exists.
 pub(super) fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {

@@ -1,7 +1,7 @@
 //! Schedules in which shards serve clients while nodes crash, freeze, lose their files and are partitioned. Operators
 //! also run planned and forced failovers and change durability settings.
 
-use almandine_cluster::failover::{Event, Settings, TwoNodePolicy};
+use almandine_cluster::failover::{Event, MinInSync, Settings, TwoNodePolicy};
 use almandine_cluster::machine::Proposal;
 use almandine_cluster::slot::{SLOTS, Slot, SlotSet};
 use almandine_cluster::topology::{AckMode, Change, Kind, Role};
@@ -56,7 +56,7 @@ pub(crate) fn settings(rng: &mut Rng) -> Settings {
             0 => AckMode::Async,
             _ => AckMode::Durable,
         },
-        min_insync: 1 + usize::from(rng.below(4) == 0),
+        min_insync: MinInSync::Fixed(1 + usize::from(rng.below(4) == 0)),
         isr_timeout_ms: 200 + rng.below(1_000) as u64,
         ..Settings::default()
     }

@@ -8,7 +8,7 @@ use std::fmt;
 use std::panic::resume_unwind;
 use std::thread;
 
-use almandine_cluster::failover::{Event, Settings};
+use almandine_cluster::failover::{Event, MinInSync, Settings};
 use almandine_cluster::topology::{AckMode, Kind};
 use almandine_health::{Copies, Redundancy};
 use almandine_storage::Rng;
@@ -178,7 +178,9 @@ impl Layout {
         announce_zones(&mut world, |host| zones[host]);
         let settings = failovers::settings(&mut rng);
         world.serve_clients(Settings {
-            min_insync: (self.shards.iter()).fold(settings.min_insync, |least, &it| least.min(it)),
+            min_insync: MinInSync::Fixed(
+                (self.shards.iter().copied()).fold(settings.min_insync.nodes(None), usize::min),
+            ),
             migration_barrier: None,
             ..settings
         })?;
@@ -292,7 +294,7 @@ fn redundancy(world: &World) -> Result<Redundancy, String> {
             successors: hosts(topology.replicas(id).map(|(node, _)| node).collect()),
             other_replicas: Vec::new(),
             required_replicas: if is_durable {
-                settings.min_insync - 1
+                settings.min_insync.nodes(None) - 1
             } else {
                 0
             },

@@ -2,7 +2,7 @@
 //!
 //! An impaired node is running but unable to serve.
 
-use almandine_cluster::failover::{Impairment, Settings, ShardSize, Timeout};
+use almandine_cluster::failover::{Impairment, MinInSync, Settings, ShardSize, Timeout};
 use almandine_cluster::location::Location;
 use almandine_cluster::machine::{Event, Proposal};
 use almandine_cluster::slot::Slot;
@@ -79,7 +79,7 @@ pub(crate) fn wait_until_ready(world: &mut World) -> Result<(), String> {
 
 fn settings(rng: &mut Rng) -> Settings {
     Settings {
-        min_insync: 2,
+        min_insync: MinInSync::Fixed(2),
         isr_timeout_ms: 1000,
         ..failovers::settings(rng)
     }

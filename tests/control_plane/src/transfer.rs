@@ -140,7 +140,11 @@ impl World {
             writable.extend((access == Some(Access::Write)).then_some(key));
         }
         if writable.is_empty()
-            || !runtime.accepts_writes(shard, self.service.settings.min_insync, self.now)
+            || !runtime.accepts_writes(
+                shard,
+                self.service.settings.min_insync.nodes(None),
+                self.now,
+            )
         {
             return Ok(());
         }

@@ -300,6 +300,21 @@ fn wait_needs_a_replica_that_may_be_promoted() {
 }
 
 #[test]
+fn wait_counts_no_replica_while_the_primary_has_no_lease() {
+    let mut cluster = shard(4, &["--ack-mode", "async"]);
+    cluster.wait("five voters", |it| {
+        it.raft_status(0).is_some_and(|raft| raft.voters == 5)
+    });
+    let mut client = cluster.client(0);
+    assert_eq!(client.line("SET a 1").unwrap(), Value::ok());
+    assert_eq!(client.line("WAIT 4 0").unwrap(), Value::Integer(4));
+    (2..5).for_each(|number| cluster.freeze(number));
+    let counts_none = || client.line("WAIT 1 10").unwrap() == Value::Integer(0);
+    assert!(wait_until(TIMEOUT, counts_none), "{}", cluster.logs());
+    (2..5).for_each(|number| cluster.thaw(number));
+}
+
+#[test]
 fn pending_shutdown_can_be_aborted() {
     let mut cluster = shard(1, &[]);
     cluster.allow_warning("the shard is left without a primary");

@@ -3,7 +3,7 @@
 use std::fs;
 
 use almandine_storage::Rng;
-use almandine_tests::cluster::Cluster;
+use almandine_tests::cluster::{Cluster, ClusterMode, Plan};
 use almandine_tests::process::wait_until;
 use almandine_tests::resp::{Value, info_field};
 use almandine_tests::sys::{self, Tmpfs};
@@ -18,6 +18,7 @@ const DURABLE: [&str; 6] = [
     "--min-insync",
     "2",
 ];
+const SOLO_RECORD: &str = "nodes.conf.alone";
 const VALUE_BYTES: usize = 64 << 10;
 const SEED: u64 = 48;
 
@@ -232,6 +233,72 @@ fn a_primary_that_drops_a_corrupt_tail_gives_way_to_a_replica_with_those_writes(
     group.wait_for_reply(primary, "GET damaged", &Value::bulk("v"));
 }
 
+/// Damages the AOF of a stopped node that has run `SET balance 1000`.
+fn change_balance(group: &Cluster, node: usize) {
+    let files = fs::read_dir(group.dir(node).path("appendonlydir")).expect("an AOF");
+    for path in files.map(|it| it.expect("a file").path()) {
+        let text = String::from_utf8(fs::read(&path).expect("a file")).unwrap_or_default();
+        if text.contains("balance") {
+            fs::write(path, text.replace("\r\n1000\r\n", "\r\n9000\r\n")).expect("a file");
+        }
+    }
+}
+
+/// Starts a pair with the defaults, whose primary has then acknowledged a write without its replica.
+fn primary_alone() -> (Cluster, usize) {
+    let plan = Plan::new().mode(ClusterMode::Group).own_defaults();
+    let mut pair = plan.start_seeded(2);
+    pair.allow_warning("The data files are damaged");
+    let primary = wait_until_healthy(&pair);
+    pair.wait_for_field(primary, "insync_replicas", "1");
+    pair.kill(1 - primary);
+    pair.wait_for_reply(primary, "SET balance 1000", &Value::ok());
+    assert!(pair.dir(primary).path(SOLO_RECORD).exists());
+    (pair, primary)
+}
+
+#[test]
+fn the_damaged_primary_of_a_pair_gives_way_once_its_replica_has_caught_up() {
+    let (mut pair, primary) = primary_alone();
+    pair.restart(1 - primary).expect("the node starts");
+    pair.wait("the removal of the record", |it| {
+        !it.dir(primary).path(SOLO_RECORD).exists()
+    });
+    pair.kill(primary);
+    change_balance(&pair, primary);
+    pair.restart(primary).expect("the node starts");
+    pair.wait_for_reply(1 - primary, "INCR balance", &Value::Integer(1001));
+}
+
+#[test]
+fn the_damaged_primary_of_a_pair_waits_for_an_operator_if_it_has_continued_alone() {
+    const WARNING: &str = "may have acknowledged writes without its replica";
+    let (mut pair, primary) = primary_alone();
+    pair.allow_warning(WARNING);
+    pair.kill(primary);
+    change_balance(&pair, primary);
+    pair.restart(1 - primary).expect("the node starts");
+    let (log, mut replica) = (pair.dir(primary).path("log"), pair.client(1 - primary));
+    let has_logged = |text| fs::read_to_string(&log).is_ok_and(|it| it.contains(text));
+    // The restart returns only after loading, which needs the operator.
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let has_quorum = || {
+                let info = replica.line("INFO").expect("a reply").text();
+                info_field(&info.unwrap_or_default(), "group_leader")
+                    .is_some_and(|it| !it.is_empty())
+            };
+            let has_waited = wait_until(TIMEOUT, || has_logged(WARNING))
+                && wait_until(TIMEOUT, has_quorum)
+                && !has_logged("moved them aside");
+            let reply = replica.line("CLUSTER FAILOVER TAKEOVER").expect("a reply");
+            assert!(has_waited && !reply.is_error(), "{reply:?}");
+        });
+        pair.restart(primary).expect("the node starts");
+    });
+    pair.wait_for_reply(1 - primary, "SET balance 0", &Value::ok());
+}
+
 #[test]
 fn a_damaged_primary_waits_for_a_complete_copy_and_then_resyncs() {
     let (mut group, primary) = group(3, &[&DURABLE[..], &["--appendfsync", "always"]].concat());
@@ -256,12 +323,7 @@ fn a_damaged_primary_waits_for_a_complete_copy_and_then_resyncs() {
             .expect("an AOF")
             .map(|it| it.expect("a file").path())
     };
-    for path in files() {
-        let text = String::from_utf8(fs::read(&path).expect("a file")).unwrap_or_default();
-        if text.contains("balance") {
-            fs::write(path, text.replace("\r\n1000\r\n", "\r\n9000\r\n")).expect("a file");
-        }
-    }
+    change_balance(&group, primary);
     let is_set_aside = || files().any(|path| path.join("appendonly.aof.manifest").exists());
     let is_waiting = || {
         fs::read_to_string(&log).is_ok_and(|it| it.contains("waiting for a member of the shard"))

@@ -4,7 +4,7 @@ use almandine_tests::cluster::Cluster;
 use almandine_tests::process::{TestNode, wait_until};
 use almandine_tests::resp::Value;
 
-use crate::groups::fixture::{TIMEOUT, group, wait_for_link, with_witness};
+use crate::groups::fixture::{TIMEOUT, group, nodes, wait_for_link, with_witness};
 
 const READS: [&str; 7] = [
     "GET first",
@@ -47,6 +47,20 @@ fn a_witness_and_a_replica_before_its_first_sync_refuse_reads() {
     assert_eq!(reply.expect("a reply"), Value::ok());
     wait_for_link(&group, 1, 0);
     assert_eq!(group.call(1, "GET first"), Value::bulk("1"));
+}
+
+#[test]
+fn a_new_replica_does_not_serve_the_keys_that_it_has_brought() {
+    let mut group = nodes(2, &["--masterauth", "wrong"]);
+    group.allow_warning("check masterauth");
+    group.wait_for_reply(0, "SET first 1", &Value::ok());
+    group.wait_for_reply(1, "SET first other", &Value::ok());
+    group.call_ok(1, &format!("REPLICAOF 127.0.0.1 {}", group.port(0)));
+    group.wait("the refusal", |it| {
+        let reply = it.call(1, "GET first").text();
+        reply.is_some_and(|text| text.contains("no copy of its primary's data"))
+    });
+    assert_refuses_reads(&group, 1);
 }
 
 #[test]

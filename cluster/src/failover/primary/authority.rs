@@ -169,25 +169,11 @@ impl Lease {
         if cx.history.has_taken_over() || self.awaits_data_of_empty_shard(local) {
             self.accept_own_data(local);
         }
-        let is_accepted = self.is_data_accepted();
-        let blocked_by = match (local.log(), local.data()) {
-            (Some(log_view), _) if !log_view.is_current && !serves_alone => Some(Reason::Outdated),
-            (_, None) => Some(Reason::Recovering),
-            _ if health.is_stepping_down() => Some(Reason::Impaired),
-            (_, Some(data))
-                if !data.is_complete && !is_accepted && !Bug::IncompletePrimary.is_planted() =>
-            {
-                Some(Reason::Incomplete)
-            }
-            (_, Some(data)) if data.is_complete && !self.restart.is_verified => {
-                Some(Reason::Unverified)
-            }
-            _ if self.restart.has_open_offer(local) => {
-                self.restart.withdraw_offer(cx.now, local);
-                Some(Reason::Unverified)
-            }
-            _ => None,
-        };
+        let mut blocked_by = self.obstacle(serves_alone, health, local);
+        if blocked_by.is_none() && self.restart.has_open_offer(local) {
+            self.restart.withdraw_offer(cx.now, local);
+            blocked_by = Some(Reason::Unverified);
+        }
         let Some(state) = &mut self.state else {
             return before.is_some();
         };
@@ -200,6 +186,21 @@ impl Lease {
         }
         self.warn_if_waiting(cx.now, local);
         own_shard != before || previous.is_some() != blocked_by.is_some()
+    }
+
+    /// Returns why the log, the data or the health of this node keeps it from claiming a lease.
+    fn obstacle(&self, serves_alone: bool, health: &Health, local: &LocalView) -> Option<Reason> {
+        let is_accepted = self.is_data_accepted() || Bug::IncompletePrimary.is_planted();
+        match (local.log(), local.data()) {
+            (Some(log_view), _) if !log_view.is_current && !serves_alone => Some(Reason::Outdated),
+            (_, None) => Some(Reason::Recovering),
+            _ if health.is_stepping_down() => Some(Reason::Impaired),
+            (_, Some(data)) if !data.is_complete && !is_accepted => Some(Reason::Incomplete),
+            (_, Some(data)) if data.is_complete && !self.restart.is_verified => {
+                Some(Reason::Unverified)
+            }
+            _ => None,
+        }
     }
 
     /// Returns whether this node may serve without confirming that its topology is current.

@@ -12,9 +12,7 @@
 //! Where every write is fsynced before its reply, two more rules keep a shard serving:
 //!
 //! - The last replica leaves the set only when a write waits for it. Until then it could still take over.
-//! - The primary of a pair continues without its replica although it cannot commit the removal, because nothing is
-//!   promoted there without its vote or an operator's FORCE. It proposes the removal when the replica returns. An
-//!   interrupted [`Handover`] rules this out.
+//! - The primary of a pair continues without its replica; see [`Solo`].
 //!
 //! A replica does not join while it reports an impairment or waits for its [`Readmission`], unless writes are refused
 //! without it.
@@ -38,6 +36,7 @@ use super::mode::ModeChoice;
 use super::predecessor::Predecessor;
 use super::readmission::{Failure, Readmission};
 use super::retention::Retention;
+use super::solo::Solo;
 use crate::failover::{Context, Effect, LocalView, Message, Stage};
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::planted::Bug;
@@ -101,9 +100,7 @@ struct ShardSyncState {
     /// Number of in-sync replicas that do not lag.
     healthy: usize,
     lags: Lags,
-    /// The replicas that the primary of a pair has stopped waiting for, although they may still be in the set.
-    left_behind: BTreeSet<NodeId>,
-    handover: Handover,
+    solo: Solo,
     joining: Option<Joining>,
     proposed: Option<Proposed>,
     /// The shard revision for which a proposal from before the restart, or from the former primary, may be in flight.
@@ -111,16 +108,6 @@ struct ShardSyncState {
     readmission: Readmission,
     /// The last replica whose attempt to join has failed. The next one in order gets the next turn.
     failed_last: Option<NodeId>,
-}
-
-/// Whether the replica of a pair may have its own promotion in its log, where this primary cannot see it. It would commit
-/// that on its return, so the primary must not acknowledge writes without it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Handover {
-    None,
-    Running,
-    /// It has ended at this revision without a promotion. The commit of any later one proves that none is pending.
-    Unsettled(u64),
 }
 
 /// A replica that replies already wait for, but that is not in the in-sync set yet.
@@ -200,21 +187,16 @@ impl InSyncTracker {
             return;
         };
         let may_continue_alone = local.is_in_every_quorum() && local.health().syncs_writes;
-        state.handover = match state.handover {
-            _ if is_running && may_continue_alone => Handover::Running,
-            Handover::Running => Handover::Unsettled(shard.revision),
-            Handover::Unsettled(revision) if revision == shard.revision => state.handover,
-            Handover::Unsettled(_) | Handover::None => Handover::None,
-        };
+        (state.solo).track_handover(is_running && may_continue_alone, shard.revision);
     }
 
     pub(super) fn has_open_handover(&self) -> bool {
-        (self.state.as_ref()).is_some_and(|state| state.handover != Handover::None)
+        (self.state.as_ref()).is_some_and(|state| state.solo.has_open_handover())
     }
 
-    /// Whether a member of the in-sync set may lack acknowledged writes.
-    pub(super) fn has_left_replica_behind(&self) -> bool {
-        (self.state.as_ref()).is_some_and(|state| !state.left_behind.is_empty())
+    /// Returns the replicas that may lack acknowledged writes, although the in-sync set or a proposal has them.
+    pub(super) fn left_behind(&self) -> BTreeSet<NodeId> {
+        (self.state.as_ref()).map_or_default(|state| state.solo.left_behind().clone())
     }
 
     /// Call this only if this primary has not served.
@@ -238,7 +220,8 @@ impl InSyncTracker {
 
     /// Whether this primary refuses writes because members of the in-sync set lag.
     pub(super) fn lacks_min_insync(&self) -> bool {
-        (self.state.as_ref()).is_some_and(|state| !state.lagging.is_subset(&state.left_behind))
+        (self.state.as_ref())
+            .is_some_and(|state| !state.lagging.is_subset(state.solo.left_behind()))
     }
 
     /// Returns whether this primary has left its cluster without its slots since the last call. A node that is replaced
@@ -364,36 +347,35 @@ impl InSyncTracker {
         state.advance_joining(progress, candidates, min_insync, timeout_ms, cx);
         let mut replicas = state.desired_set(mode, progress, timeout_ms, now);
         let is_durable = mode == AckMode::Durable;
+        let is_cut_off = cx.local.is_in_every_quorum() && !cx.reaches_quorum();
+        let needs_replica = is_cut_off && state.solo.has_open_handover();
+        let min_insync = min_insync.max(1 + usize::from(needs_replica));
         let may_be_only_copy = is_durable && min_insync == 1 && cx.local.health().syncs_writes;
-        let is_alone = may_be_only_copy && cx.local.is_in_every_quorum() && !cx.reaches_quorum();
-        if is_alone && progress.has_unconfirmed_writes && state.handover == Handover::None {
+        let is_alone = may_be_only_copy && is_cut_off;
+        if is_alone && progress.has_unconfirmed_writes {
             let members = topology.replicas(id).map(|(replica, _)| replica);
             let keeps_pace =
                 |it: &NodeId| replicas.contains(it) && progress.replicas.contains_key(it);
             state.leave_behind(members.filter(|it| !keeps_pace(it)));
         }
-        replicas = &replicas - &state.left_behind;
+        let left_behind = state.solo.left_behind();
+        replicas = &replicas - left_behind;
         if may_be_only_copy && replicas.is_empty() && !progress.has_unconfirmed_writes {
-            replicas = &(&shard.in_sync - &progress.differing) - &state.left_behind;
+            replicas = &(&shard.in_sync - &progress.differing) - left_behind;
         }
-        let is_short = is_durable && replicas.len() + 1 < min_insync;
-        let lagging = match is_short {
-            true => &shard.in_sync - &replicas,
-            false => &shard.in_sync & &state.left_behind,
+        let lagging = if is_durable && replicas.len() + 1 < min_insync {
+            &shard.in_sync - &replicas
+        } else {
+            &shard.in_sync & left_behind
         };
-        replicas.extend(lagging.difference(&state.left_behind));
+        replicas.extend(lagging.difference(left_behind));
         let local = &mut *cx.local;
-        // `lagging` refuses new writes now; `applied_lagging` abandons pending ones a tick later. Otherwise a write
-        // could start after the abandonment and wait forever for the lagging replica.
-        state.applied_lagging = std::mem::replace(&mut state.lagging, lagging);
-        if state.lagging != state.applied_lagging {
-            local.emit(Effect::Lagging(state.lagging.clone()));
-        }
+        state.report_lagging(lagging, local);
         let differs = mode != shard.ack_mode || replicas != shard.in_sync;
-        let is_unsettled = is_durable && matches!(state.handover, Handover::Unsettled(_));
+        let is_unsettled = is_durable && state.solo.needs_revision();
         let is_due = differs || is_refused || is_unsettled || state.must_await_all(mode);
         // A proposal that cannot be committed would only delay the one that is due when the quorum returns.
-        let is_futile = is_alone || detector.is_stranded(local);
+        let is_futile = is_alone || needs_replica || detector.is_stranded(local);
         if is_due && !state.awaits_proposal(now) && !is_futile {
             local.propose(state.record_proposal(shard, mode, replicas, now));
         }
@@ -411,8 +393,7 @@ impl ShardSyncState {
             applied_lagging: BTreeSet::new(),
             healthy: 0,
             lags: Lags::new(now),
-            left_behind: BTreeSet::new(),
-            handover: Handover::None,
+            solo: Solo::default(),
             joining: None,
             proposed: None,
             open_revision: None,
@@ -436,17 +417,27 @@ impl ShardSyncState {
         let proposed = self.proposed.iter().flat_map(|proposal| &proposal.replicas);
         let joining = self.joining.iter().map(|joining| &joining.replica);
         let all = self.in_sync.iter().chain(proposed).chain(joining);
-        let promotable = match self.must_await_all(mode) {
-            true => BTreeSet::from_iter(replicas),
-            false => all.copied().collect(),
+        let promotable = if self.must_await_all(mode) {
+            BTreeSet::from_iter(replicas)
+        } else {
+            all.copied().collect()
         };
-        &promotable - &self.left_behind
+        &promotable - self.solo.left_behind()
     }
 
     /// Stops waiting for these replicas, until neither the set nor a proposal has them.
     fn leave_behind(&mut self, replicas: impl Iterator<Item = NodeId>) {
-        self.left_behind.extend(replicas);
-        (self.joining).take_if(|it| self.left_behind.contains(&it.replica));
+        self.solo.leave_behind(replicas);
+        (self.joining).take_if(|it| self.solo.left_behind().contains(&it.replica));
+    }
+
+    fn report_lagging(&mut self, lagging: BTreeSet<NodeId>, local: &mut LocalView) {
+        // `lagging` refuses new writes now; `applied_lagging` abandons pending ones a tick later. Otherwise a write
+        // could start after the abandonment and wait forever for the lagging replica.
+        self.applied_lagging = std::mem::replace(&mut self.lagging, lagging);
+        if self.lagging != self.applied_lagging {
+            local.emit(Effect::Lagging(self.lagging.clone()));
+        }
     }
 
     /// Drops proposals that can no longer succeed because the shard's epoch or revision has changed.
@@ -458,7 +449,7 @@ impl ShardSyncState {
         self.open_revision
             .take_if(|revision| is_async || *revision != shard.revision);
         if self.proposed.is_none() && self.open_revision.is_none() {
-            self.left_behind.retain(|it| shard.in_sync.contains(it));
+            self.solo.forget_removed(&shard.in_sync);
         }
     }
 
@@ -539,7 +530,7 @@ impl ShardSyncState {
             None if !is_proposed => {
                 let is_due = |replica| self.readmission.is_due(replica, now);
                 let next = candidates
-                    .filter(|it| !self.left_behind.contains(it))
+                    .filter(|it| !self.solo.left_behind().contains(it))
                     .filter(|&it| is_needed || (!is_impaired(it) && is_due(it)))
                     .min_by_key(|&it| (is_impaired(it), Some(it) <= self.failed_last, it));
                 self.joining = next.map(|replica| Joining {

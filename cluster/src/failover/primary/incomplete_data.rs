@@ -78,10 +78,11 @@ fn choose_copy(id: ShardId, after_cycle: u64, own: Position, cx: &Context<'_>) -
     let newest = partial.max_by_key(rank);
     let newest = newest.filter(|(_, data)| data.position.offset > 0 && data.position > own);
     let best = newest.map_or(own, |(_, data)| data.position);
-    // A complete replica can be so stale that a snapshot has more.
+    // A complete replica can be so stale that a snapshot has more. So can an in-sync one that was left behind.
+    let is_set_current = is_durable && !cx.local.health().has_continued_alone;
     let complete = reports.iter().filter(|(_, data)| {
         let is_behind = data.position.epoch <= best.epoch && data.position.offset < best.offset;
-        data.is_complete && (is_durable || !is_behind)
+        data.is_complete && (is_set_current || !is_behind)
     });
     if let Some(&(node, data)) = complete.clone().filter(may_serve).max_by_key(rank) {
         return Choice::YieldTo(node, data);

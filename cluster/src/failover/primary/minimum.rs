@@ -4,7 +4,7 @@
 //! there with one copy: replicas that take an hour to sync must not stop the writes of the node that they are added to,
 //! and an operator's takeover must end the outage.
 
-use crate::failover::{Context, Effect, LocalView};
+use crate::failover::{Context, Effect, LocalView, MinInSync};
 use crate::topology::AckMode;
 
 #[derive(Debug, Default)]
@@ -14,13 +14,9 @@ pub(super) struct Minimum {
 
 impl Minimum {
     pub(super) fn nodes(&self, local: &LocalView) -> usize {
-        let settings = local.settings();
-        match local.topology().zip(local.primary_shard()) {
-            Some((topology, id)) if settings.has_auto_min_insync && !self.is_waived => {
-                topology.auto_min_insync(id)
-            }
-            _ => settings.min_insync,
-        }
+        let shard = local.topology().zip(local.primary_shard());
+        let shard = shard.filter(|_| !self.is_waived);
+        (local.settings().min_insync).nodes(shard.map(|(it, id)| (&**it, id)))
     }
 
     pub(super) fn update(&mut self, cx: &mut Context<'_>) {
@@ -34,7 +30,7 @@ impl Minimum {
     fn should_be_waived(&self, cx: &Context<'_>) -> bool {
         let local = &*cx.local;
         // A log that is being replayed shows the shard as it was when it was small.
-        if !local.settings().has_auto_min_insync || !local.is_current() {
+        if local.settings().min_insync != MinInSync::Auto || !local.is_current() {
             return false;
         }
         let Some((topology, id)) = local.topology().zip(local.primary_shard()) else {
@@ -46,7 +42,8 @@ impl Minimum {
         // A takeover without a quorum leaves one voter. So does the founding of a group, but without keys.
         let is_forced = (local.voters().count() == 1 && holds_keys)
             || (cx.history.has_taken_over() && shard.in_sync.is_empty());
-        let is_small = shard.ack_mode == AckMode::Async || topology.auto_min_insync(id) == 1;
+        let needed = MinInSync::Auto.nodes(Some((topology, id)));
+        let is_small = shard.ack_mode == AckMode::Async || needed == 1;
         // The replicas of an empty shard sync at once, so its first write can wait for them.
         let mut replicas = local.replicas(id);
         let is_slow = holds_keys || replicas.all(|it| cx.detector.suspects_node(it));

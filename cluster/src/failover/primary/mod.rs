@@ -13,8 +13,11 @@ mod readmission;
 mod restart;
 mod retention;
 mod shutdown;
+mod solo;
 mod staleness;
 mod step_down;
+
+use std::collections::BTreeSet;
 
 use self::authority::Lease;
 use self::home::Home;
@@ -25,6 +28,7 @@ use self::staleness::Staleness;
 use self::step_down::Health;
 use crate::failover::context::OwnState;
 use crate::failover::{Context, LocalView, Priority};
+use crate::id::NodeId;
 use crate::topology::AckMode;
 
 pub use self::authority::{Authority, Reason};
@@ -125,6 +129,10 @@ impl Primary {
             self.in_sync.on_progress(progress, cx);
             self.staleness.on_progress(progress, cx);
         }
+    }
+
+    pub(super) fn left_behind(&self) -> BTreeSet<NodeId> {
+        self.in_sync.left_behind()
     }
 
     pub(super) fn has_open_handover(&self) -> bool {

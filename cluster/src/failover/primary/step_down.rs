@@ -16,6 +16,8 @@ use crate::topology::AckMode;
 const GAP_MAX_MS: u64 = 200;
 /// How long a primary releases its lease for each step-down attempt.
 const ATTEMPT_MS: u64 = 5000;
+/// How long it does so without finding a successor in the replicas' final reports.
+const CHOICE_MS: u64 = 1000;
 /// With `ack-mode async`, a replica whose stream stopped this long before the impairment began is too stale to promote.
 const STALE_MS: u64 = 5000;
 /// Each consecutive step-down multiplies the timeout by this, because clients may send the same blocking command to the
@@ -37,7 +39,10 @@ pub(super) struct Health {
 
 #[derive(Debug)]
 struct Attempt {
-    successor: NodeId,
+    /// Chosen once, so that no two replicas propose their promotion.
+    successor: Option<NodeId>,
+    /// The last ping cycle before the primary gave up its lease.
+    last_cycle: u64,
     request: StepDown,
     until: u64,
     send_at: u64,
@@ -63,17 +68,19 @@ impl Primary {
         health.record(sample.impairment.or(isolation), now);
 
         health.attempt.take_if(|attempt| now >= attempt.until);
-        if health.attempt.is_none() && !self.in_sync.has_left_replica_behind() {
+        if health.attempt.is_none() && self.in_sync.left_behind().is_empty() {
             health.attempt = health.start_step_down(step_downs, lease, cx);
         }
-        if let Some(attempt) = health.attempt.as_mut().filter(|it| now >= it.send_at) {
+        health.choose_successor(cx);
+        if let Some(attempt) = health.attempt.as_mut().filter(|it| now >= it.send_at)
+            && let Some(successor) = attempt.successor
+        {
             assert!(
                 !lease.is_valid(now),
                 "a primary asks a replica to take over only after it has given up its lease"
             );
             attempt.send_at = now + RETRY_MS;
-            let (to, request) = (attempt.successor, attempt.request);
-            cx.local.send(to, Message::StepDown(request));
+            cx.local.send(successor, Message::StepDown(attempt.request));
         }
     }
 }
@@ -94,7 +101,7 @@ impl Health {
         &mut self,
         step_downs: u32,
         lease: &Lease,
-        cx: &mut Context<'_>,
+        cx: &Context<'_>,
     ) -> Option<Attempt> {
         let now = cx.now;
         let (impairment, step_downs) = (self.impairment?, step_downs.min(BACKOFF_EXPONENT_MAX));
@@ -110,27 +117,48 @@ impl Health {
             return None;
         }
         let shard = cx.local.primary_shard()?;
-        let successor = self.healthy_successor(cx)?;
-        let may_leave_region = self.impaired_ms >= settings.region_failover_delay_ms;
-        if !may_leave_region && !cx.local.are_neighbours(cx.local.id(), successor) {
-            return None;
-        }
+        self.permitted_successor(cx)?;
         let request = StepDown {
             epoch: cx.local.shard(shard)?.epoch,
             impairment,
             step_downs: step_downs + 1,
         };
-        cx.local
-            .log_step(Stage::SteppingDown, shard, successor, impairment.describe());
-        let until = now + ATTEMPT_MS;
-        self.retry_at = until.saturating_add(timeout);
+        self.retry_at = (now + ATTEMPT_MS).saturating_add(timeout);
         // Delay the request so that the lease is released first.
         Some(Attempt {
-            successor,
+            successor: None,
+            last_cycle: cx.local.seq().number,
             request,
-            until,
+            until: now + CHOICE_MS,
             send_at: now + 1,
         })
+    }
+
+    /// In async mode, WAIT confirms writes until the lease is released, so the choice waits for later reports.
+    fn choose_successor(&mut self, cx: &mut Context<'_>) {
+        let attempt = self.attempt.as_ref().filter(|it| it.successor.is_none());
+        let Some((attempt, shard)) = attempt.zip(cx.local.primary_shard()) else {
+            return;
+        };
+        let is_final = |node| {
+            let reply = cx.detector.data_in_pong_after(node, attempt.last_cycle);
+            reply.is_some() || cx.fresh_report(node).is_none()
+        };
+        if (cx.local.is_durable() || cx.local.replicas(shard).all(is_final))
+            && let Some(successor) = self.permitted_successor(cx)
+            && let Some(attempt) = &mut self.attempt
+        {
+            (attempt.successor, attempt.until) = (Some(successor), cx.now + ATTEMPT_MS);
+            let reason = attempt.request.impairment.describe();
+            (cx.local).log_step(Stage::SteppingDown, shard, successor, reason);
+        }
+    }
+
+    /// The healthy successor, unless the role may not leave this region yet.
+    fn permitted_successor(&self, cx: &Context<'_>) -> Option<NodeId> {
+        let may_leave_region = self.impaired_ms >= cx.local.settings().region_failover_delay_ms;
+        let successor = self.healthy_successor(cx);
+        successor.filter(|&it| may_leave_region || cx.local.are_neighbours(cx.local.id(), it))
     }
 
     /// The best replica of this primary that is eligible and not impaired itself.

@@ -27,6 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use almandine_acl::Protection;
+use almandine_catalog::params::Params;
 use almandine_cluster::dataset::{Contents, Provenance, Source};
 use almandine_cluster::duplicates::ProcessId;
 use almandine_cluster::failover::{Availability, FailoverRecord, SwitchoverState};
@@ -104,8 +105,10 @@ pub struct ClusterView {
     pub in_sync: BTreeSet<NodeId>,
     /// Number of nodes in this shard that have every acknowledged write, or `None` if writes do not wait for replicas.
     pub in_sync_count: Option<usize>,
-    /// How many such nodes the primary needs to accept writes.
-    pub min_insync: usize,
+    /// What `min-insync auto` means in this shard now.
+    pub auto_min_insync: usize,
+    /// Whether the primary of a pair has lost its replica during a switchover, and so must not continue alone.
+    pub needs_replica: bool,
 }
 
 /// This node's local, unreplicated knowledge of its peers.
@@ -124,6 +127,10 @@ pub struct DetectorStatus {
     pub lagging: BTreeSet<NodeId>,
     /// Whether this primary accepts writes alone, although `min-insync auto` would ask for a second copy.
     pub is_min_insync_waived: bool,
+    /// Whether the primary of a pair waits for its replica, because it cannot record that it continues alone.
+    pub lacks_solo_record: bool,
+    /// Whether any keys of this replica are not known to come from its shard.
+    pub has_foreign_data: bool,
     /// Whether a majority of the voters is reachable.
     pub has_quorum: bool,
     /// The failure detector's status, for health checks and INFO.
@@ -223,6 +230,14 @@ pub enum DrainState {
 }
 
 impl ClusterView {
+    /// Returns how many in-sync nodes the primary needs to accept writes. The view follows CONFIG SET only after its reply,
+    /// so a fixed number comes from `params`.
+    #[inline]
+    pub fn min_insync(&self, params: &Params) -> usize {
+        let configured = params.min_insync.fixed().unwrap_or(self.auto_min_insync);
+        configured.max(1 + usize::from(self.needs_replica))
+    }
+
     pub fn shard_id(&self) -> Option<ShardId> {
         self.topology.role(self.myself).and_then(Role::shard)
     }

@@ -15,7 +15,7 @@ impl ClusterView {
 
     /// Whether this node, as the durable primary of a pair, would continue without its replica.
     pub fn may_be_only_copy(&self, params: &Params) -> bool {
-        self.min_insync == 1 && params.durability() == AofDurability::Synced
+        self.min_insync(params) == 1 && params.durability() == AofDurability::Synced
     }
 
     /// Whether this node is the replica of a durable pair, and FORCE cannot promote it.

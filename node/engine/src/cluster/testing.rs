@@ -85,7 +85,8 @@ pub fn cluster_view_of(myself: u8, topology: Topology, state: State) -> ClusterV
         incarnation: 1,
         in_sync: BTreeSet::new(),
         in_sync_count: None,
-        min_insync: 1,
+        auto_min_insync: 1,
+        needs_replica: false,
         voters: Voters {
             generation: Generation {
                 counter: 1,

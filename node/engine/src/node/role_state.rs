@@ -42,7 +42,7 @@ impl RoleState {
         };
         let has_lease = cluster.may_act_as_primary(node.uptime_ms_at(now.at));
         let lacks_lease = !(is_primary && has_lease);
-        let is_too_few = |count| count < view.min_insync;
+        let is_too_few = |count| count < view.min_insync(params);
         RoleState {
             status,
             lacks_replicas: lacks_replicas

@@ -47,7 +47,7 @@ pub(super) fn collect(shared: Shared<'_>, report: &NodeReport) -> NodeHealth {
             required_replicas: required_replicas(params, is_durable) as usize,
             in_sync_replicas: view
                 .filter(|_| is_durable)
-                .map_or(0, |it| it.min_insync - 1),
+                .map_or(0, |it| it.min_insync(params) - 1),
             continues_alone: view.is_some_and(|it| it.may_be_only_copy(params)),
         }),
         promise: Some(node.promise()),

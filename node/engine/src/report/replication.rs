@@ -306,7 +306,7 @@ fn member_state(node: &Node, cluster_view: &ClusterView) -> Option<&'static str>
     let availability = cluster.detector.get().availability;
     let lacks_replicas = cluster_view
         .in_sync_count
-        .is_some_and(|count| count < cluster_view.min_insync);
+        .is_some_and(|count| count < cluster_view.min_insync(&node.params()));
     let shard = cluster_view.own_shard();
     Some(match cluster_view.topology.role(cluster_view.myself) {
         Some(Role::Witness) => "witness",

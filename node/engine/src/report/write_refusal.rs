@@ -66,8 +66,9 @@ fn awaits_absent_replica(node: &Node, view: &ClusterView) -> bool {
         return false;
     };
     let detector = cluster.detector.get();
-    let continues_alone =
-        view.may_be_only_copy(&node.params()) && !detector.availability.has_open_handover;
+    let continues_alone = view.may_be_only_copy(&node.params())
+        && !detector.availability.has_open_handover
+        && !detector.lacks_solo_record;
     shard.ack_mode == AckMode::Durable
         && !continues_alone
         && !detector.has_quorum

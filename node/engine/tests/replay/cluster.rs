@@ -63,7 +63,8 @@ pub(crate) fn view() -> ClusterView {
         incarnation: 1,
         in_sync: BTreeSet::new(),
         in_sync_count: None,
-        min_insync: 1,
+        auto_min_insync: 1,
+        needs_replica: false,
         voters: Voters {
             generation: Generation {
                 counter: 1,

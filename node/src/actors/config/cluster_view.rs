@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use almandine_catalog::params::Params;
+use almandine_cluster::failover::MinInSync;
 use almandine_cluster::machine::Machine;
 use almandine_cluster::topology::{AckMode, Shard, Topology};
 use almandine_cluster::view::{Coverage, QuorumSide, View, WhenDown};
@@ -46,8 +47,8 @@ pub(super) fn build(
     };
     let routing = view.routing(view.state(quorum_side, coverage), when_down);
     let own_shard = topology.member(myself).map(|member| member.shard);
-    let automatic = own_shard.filter(|_| !observations.detector.is_min_insync_waived);
-    let automatic = automatic.map_or(1, |shard| topology.auto_min_insync(shard));
+    let sized_shard = own_shard.filter(|_| !observations.detector.is_min_insync_waived);
+    let auto_min_insync = MinInSync::Auto.nodes(sized_shard.map(|id| (&*topology, id)));
     let own_shard = own_shard.and_then(|shard| topology.shards().get(&shard));
     let is_durable = |shard: &&Shard| shard.ack_mode == AckMode::Durable;
     let in_sync = own_shard
@@ -58,7 +59,10 @@ pub(super) fn build(
     ClusterView {
         in_sync,
         in_sync_count,
-        min_insync: params.min_insync.fixed().unwrap_or(automatic),
+        auto_min_insync,
+        needs_replica: observations.detector.availability.has_open_handover
+            && !observations.detector.has_quorum
+            && !observations.detector.lagging.is_empty(),
         myself,
         topology,
         routing,

@@ -18,6 +18,7 @@ impl Handler<Detect> for FailureDetectorActor {
         match &event {
             Event::Tick | Event::LastTickOfCycle => {
                 self.tick(event);
+                self.update_solo_record(ctx);
                 return self.schedule_lease_tick(ctx);
             }
             Event::Received {
@@ -28,7 +29,9 @@ impl Handler<Detect> for FailureDetectorActor {
             Event::Received {
                 message: Message::Switchover(SwitchoverMessage::Offered { .. }),
                 ..
-            } => self.handle_event(Event::Observed(inputs::health_sample(&self.node))),
+            } => self.handle_event(Event::Observed(inputs::health_sample(
+                &self.node, &self.solo,
+            ))),
             Event::LinkUp { node } => drop(self.exited.remove(node)),
             Event::ProcessExited { node } => drop(self.exited.insert(*node)),
             _ => {}

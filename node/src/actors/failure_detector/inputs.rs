@@ -7,7 +7,7 @@ use almandine_catalog::params::{self, AofDurability, Params};
 use almandine_cluster::dataset::{Activity, Observation};
 use almandine_cluster::driver::{DataSource, NodeView};
 use almandine_cluster::failover::{
-    HealthSample, Now, Priority, Settings, ShardSize, Timeout, TwoNodePolicy,
+    HealthSample, MinInSync, Now, Priority, Settings, ShardSize, Timeout, TwoNodePolicy,
 };
 use almandine_cluster::topology::AckMode;
 use almandine_engine::cluster::announced;
@@ -15,6 +15,8 @@ use almandine_engine::node::Node;
 use almandine_journal::replication::LinkState;
 use almandine_journal::replication::ReplicaState;
 use almandine_resources::moment::{now_ms, steady_ms};
+
+use super::solo_record::SoloRecord;
 
 /// Time without progress after which `cluster-stall-timeout` starts to run.
 const STALL_THRESHOLD_MS: u64 = 500;
@@ -50,8 +52,7 @@ pub(crate) fn settings(params: &Params) -> Settings {
             params::AckMode::Async => AckMode::Async,
         },
         is_ack_mode_explicit: params.has_explicit_ack_mode(),
-        min_insync: params.min_insync.fixed().unwrap_or(1),
-        has_auto_min_insync: params.min_insync.fixed().is_none(),
+        min_insync: (params.min_insync.fixed()).map_or(MinInSync::Auto, MinInSync::Fixed),
         min_replicas: params.min_replicas_to_write as usize,
         isr_timeout_ms: params.isr_timeout,
         migration_barrier: params
@@ -60,7 +61,7 @@ pub(crate) fn settings(params: &Params) -> Settings {
     }
 }
 
-pub(super) fn health_sample(node: &Node) -> HealthSample {
+pub(super) fn health_sample(node: &Node, solo: &SoloRecord) -> HealthSample {
     let has_replica_contact = node.replication.replicas().iter().any(|replica| {
         replica.state() != ReplicaState::Online
             || steady_ms() - replica.last_io_ms() < CONTACT_TIMEOUT_MS
@@ -84,6 +85,7 @@ pub(super) fn health_sample(node: &Node) -> HealthSample {
         has_aof: params.appendonly,
         syncs_writes: params.durability() == AofDurability::Synced,
         has_synced_aof: files.has_synced_aof,
+        has_continued_alone: solo.is_stored(),
         is_diskless: !params.appendonly && !files.relies_on_snapshots(&params),
         follows_clean_stop: files.follows_clean_stop,
         is_harmful: node.is_harmful_successor(),

@@ -16,6 +16,7 @@ mod log;
 pub mod messages;
 mod mismatch;
 mod reasons;
+mod solo_record;
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -37,6 +38,7 @@ use tracing::{debug, info};
 
 use self::messages::{DetectorReport, ShutdownReady};
 use self::reasons::Reasons;
+use self::solo_record::SoloRecord;
 use super::exit_guard::ExitGuard;
 use crate::actors::reply_gate::ReplyGates;
 
@@ -60,6 +62,7 @@ pub struct FailureDetectorActor {
     exited: BTreeSet<NodeId>,
     authority: Authority,
     reasons: Reasons,
+    solo: SoloRecord,
     /// It changes with the shard's mode, which the node does not know yet when it first logs it.
     promise: Promise,
     /// The uptime at the last tick.
@@ -79,6 +82,7 @@ impl FailureDetectorActor {
     ) -> Self {
         FailureDetectorActor {
             promise: node.promise(),
+            solo: SoloRecord::read(&node.params()),
             node,
             gates,
             config,
@@ -114,7 +118,7 @@ impl FailureDetectorActor {
                 self.node.journal.end_ack_epoch();
                 self.gates.notify();
             }
-            Effect::AwaitReplicas(replicas) => self.await_replicas(replicas),
+            Effect::AwaitReplicas(replicas) => self.want_replicas(replicas),
             Effect::Lagging(ref replicas) => {
                 self.observe(|status| status.lagging.clone_from(replicas));
                 self.config.do_send(DetectorReport(effect));
@@ -250,6 +254,9 @@ impl FailureDetectorActor {
         if current != (old.has_quorum, old.availability, old.switchover_state) {
             self.observe(|new| (new.has_quorum, new.availability, new.switchover_state) = current);
         }
+        if old.has_foreign_data != self.driver.has_foreign_data() {
+            self.observe(|new| new.has_foreign_data = self.driver.has_foreign_data());
+        }
         if old.has_quorum != has_quorum {
             self.config
                 .do_send(DetectorReport(Effect::Verdicts(Vec::new())));
@@ -280,12 +287,14 @@ impl FailureDetectorActor {
         self.detect_pause();
         let cycle = self.driver.failover().map(Failover::cycle);
         self.handle_event(tick);
-        self.handle_event(Event::Observed(inputs::health_sample(&self.node)));
+        self.handle_event(Event::Observed(inputs::health_sample(
+            &self.node, &self.solo,
+        )));
         self.report_replication();
         self.publish_status();
-        self.log_promise();
-        // This copies an entry for every member, so it is not done on every tick.
+        // These copy or visit an entry for every member, so they are not done on every tick.
         if cycle != self.driver.failover().map(Failover::cycle) {
+            self.log_promise();
             self.publish_peers();
         }
     }

@@ -161,12 +161,14 @@ impl NodeActor {
     fn is_removable_from_in_sync(&self) -> bool {
         let view = self.node.cluster.as_ref().map(|it| it.cluster_view());
         // The last replica stays promotable while no write waits for it, if it can trust its files afterwards.
-        let kept = match self.node.params().durability() {
+        let params = self.node.params();
+        let kept = match params.durability() {
             almandine_catalog::params::AofDurability::Synced => 2,
             _ => 1,
         };
         view.is_some_and(|it| {
-            it.in_sync.contains(&it.myself) && it.in_sync_count > Some(it.min_insync.max(kept))
+            it.in_sync.contains(&it.myself)
+                && it.in_sync_count > Some(it.min_insync(&params).max(kept))
         })
     }
 

@@ -66,10 +66,10 @@ impl ShardActor {
 /// The repair of files that cannot be loaded may remove writes, so the next start must not trust them.
 fn revoke_synced_record(node: &Node) -> std::io::Result<()> {
     let params = node.params();
-    match node.cluster.is_some() && params.appendonly {
-        true => state_files::remove(&loader::synced_record_path(&params)),
-        false => Ok(()),
+    if node.cluster.is_none() || !params.appendonly {
+        return Ok(());
     }
+    state_files::remove(&loader::synced_record_path(&params))
 }
 
 /// Returns the primary and the replicas of the node's shard, apart from the node itself. A new member has none.
@@ -88,15 +88,13 @@ fn other_copies(node: &Node) -> Vec<NodeId> {
     members.filter(|member| *member != view.myself).collect()
 }
 
-/// Whether this is the durable primary of a pair. Its replica stays in the in-sync set while it continues alone, so only
-/// the damaged files know whether that replica lacks writes.
+/// Whether this is a durable primary that has acknowledged writes without a replica that stayed in the in-sync set.
 fn may_have_continued_alone(node: &Node) -> bool {
     node.cluster.as_ref().is_some_and(|cluster| {
         let view = cluster.cluster_view();
-        view.voters.voters.len() <= 2
-            && view.topology.is_primary(view.myself)
+        view.topology.is_primary(view.myself)
             && view.in_sync_count.is_some()
-            && view.may_be_only_copy(&node.params())
+            && state_files::solo_record_path(&node.params()).exists()
     })
 }
 
@@ -106,6 +104,10 @@ fn has_complete_copy(node: &Node) -> bool {
         return false;
     };
     let (view, detector) = (cluster.cluster_view(), cluster.detector.get());
+    // An outdated log can name an in-sync replica that has since been removed.
+    if !view.is_current {
+        return false;
+    }
     let may_be_ahead = may_have_continued_alone(node);
     let is_eligible = |member: &NodeId| {
         view.own_shard().is_some_and(|shard| {

@@ -5,7 +5,7 @@
 
 mod outcome;
 
-use almandine_cluster::failover::{self, Settings};
+use almandine_cluster::failover::{self, MinInSync, Settings};
 use almandine_cluster::id::MigrationId;
 use almandine_cluster::location::Location;
 use almandine_cluster::machine::{Event, Proposal};
@@ -63,7 +63,7 @@ pub(super) fn run(seed: u64, mut rng: Rng) -> Result<World, String> {
 /// Lets the planner create two shards with a replica each, and writes the keys.
 fn form(world: &mut World, rng: &mut Rng, starts_mixed: bool) -> Result<(), String> {
     let settings = Settings {
-        min_insync: 1,
+        min_insync: MinInSync::Fixed(1),
         ..failovers::settings(rng)
     };
     world.service.keyspace = Some(Keyspace::default());
@@ -306,7 +306,7 @@ fn lose_needed_replica(world: &mut World) -> Result<(), String> {
     }
     let min_insync = 1 + usize::from(layout.replicas);
     world.configure(Settings {
-        min_insync,
+        min_insync: MinInSync::Fixed(min_insync),
         ..settings
     });
     let with_grace = |grace_ms| GoalChange::Declare {

@@ -353,7 +353,7 @@ impl World {
 
     /// Simulates a client read, usually followed by a write.
     fn serve(&mut self, host: usize) -> Result<(), String> {
-        let (now, min_insync) = (self.now, self.service.settings.min_insync);
+        let (now, min_insync) = (self.now, self.service.settings.min_insync.nodes(None));
         let (Some(shard), Some(runtime)) =
             (self.read(host)?, self.hosts[host].runtime.as_deref_mut())
         else {

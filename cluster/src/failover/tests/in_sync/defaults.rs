@@ -6,13 +6,13 @@ fn defaults() -> Settings {
     Settings {
         ack_mode: AckMode::Durable,
         is_ack_mode_explicit: false,
-        has_auto_min_insync: true,
+        min_insync: MinInSync::Auto,
         two_node_policy: TwoNodePolicy::Consistent,
         ..Settings::default()
     }
 }
 
-const SYNCED: HealthSample = HealthSample {
+pub(super) const SYNCED: HealthSample = HealthSample {
     impairment: None,
     has_replica_contact: true,
     writes: 0,
@@ -21,6 +21,7 @@ const SYNCED: HealthSample = HealthSample {
     has_aof: true,
     syncs_writes: true,
     has_synced_aof: true,
+    has_continued_alone: false,
     is_diskless: false,
     follows_clean_stop: false,
     is_harmful: false,
@@ -99,6 +100,40 @@ fn the_primary_of_a_pair_continues_alone_and_removes_its_replica_when_that_retur
 }
 
 #[test]
+fn a_replica_whose_admission_is_uncommitted_counts_as_left_behind() {
+    let mut fixture = Fixture::shaped(2, 0, defaults());
+    fixture.handle(Event::Observed(SYNCED));
+    fixture.tick();
+    fixture.commit();
+    fixture.run(100);
+    assert_eq!((fixture.in_sync().len(), fixture.proposed.len()), (0, 1));
+    (fixture.is_linked, fixture.has_unconfirmed_writes) = ([false; 3], true);
+    fixture.run(3000);
+    assert_eq!(fixture.failover.left_behind(), [node(1)].into());
+}
+
+#[test]
+fn a_primary_with_incomplete_data_does_not_yield_to_a_replica_that_it_has_left_behind() {
+    for has_continued_alone in [false, true] {
+        let mut fixture = settled(2, 0);
+        fixture.restart(defaults());
+        fixture.handle(Event::Observed(HealthSample {
+            has_continued_alone,
+            ..SYNCED
+        }));
+        let epoch = fixture.topology.shards()[&shard(0)].epoch;
+        fixture.handle(Event::DataChanged(DataState {
+            position: Position { epoch, offset: 50 },
+            ..data_state(false)
+        }));
+        fixture.publish();
+        fixture.run(2000);
+        let is_accepted = fixture.failover.primary.is_data_accepted();
+        assert_eq!(is_accepted, has_continued_alone);
+    }
+}
+
+#[test]
 fn the_primary_of_a_pair_does_not_continue_alone_after_an_interrupted_switchover() {
     let mut fixture = settled(2, 0);
     let message = Message::Switchover(SwitchoverMessage::Requested {
@@ -117,6 +152,7 @@ fn the_primary_of_a_pair_does_not_continue_alone_after_an_interrupted_switchover
         fixture.gate_effects.contains(&GateEffect::Await(vec![]))
     };
     assert!(!lose_replica(&mut fixture));
+    assert!(fixture.failover.primary.lacks_min_insync());
 
     (fixture.is_linked[1], fixture.has_unconfirmed_writes) = (true, false);
     fixture.settle();
@@ -129,8 +165,7 @@ fn the_primary_of_a_pair_waits_for_its_replica_without_an_fsync_or_with_min_insy
     for (syncs_writes, min_insync) in [(false, 1), (true, 2)] {
         let mut fixture = settled(2, 0);
         fixture.configure(Settings {
-            min_insync,
-            has_auto_min_insync: false,
+            min_insync: MinInSync::Fixed(min_insync),
             ..defaults()
         });
         fixture.handle(Event::Observed(HealthSample {

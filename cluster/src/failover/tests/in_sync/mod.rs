@@ -5,6 +5,7 @@ mod lost_data;
 mod mode_changes;
 mod predecessor;
 mod readmission;
+mod step_down;
 
 use super::super::*;
 use super::plan::{ClusterShape, build_topology, node, shard};
@@ -452,7 +453,7 @@ fn role_change_abandons_pending_writes() {
 fn abandons_pending_writes_below_min_insync() {
     let mut fixture = Fixture::durable();
     fixture.configure(Settings {
-        min_insync: 3,
+        min_insync: MinInSync::Fixed(3),
         ..fixture.settings
     });
     fixture.is_linked[2] = false;
@@ -468,7 +469,7 @@ fn abandons_pending_writes_below_min_insync() {
         "both have every acknowledged write"
     );
     fixture.configure(Settings {
-        min_insync: 2,
+        min_insync: MinInSync::Fixed(2),
         ..fixture.settings
     });
     fixture.settle();

@@ -3,7 +3,7 @@
 //! `gate_effects` records which replicas the primary's replies wait for, and when pending replies are abandoned.
 
 use super::*;
-use crate::topology::Change;
+use crate::topology::{Change, SettingKind, SettingValue, SettingsUpdate};
 
 #[test]
 fn downgrade_requires_reconfiguring_primary() {
@@ -144,4 +144,20 @@ fn awaits_all_until_reverted_downgrade_is_stale() {
         Some(&GateEffect::Await(vec![1]))
     );
     assert!(fixture.topology.apply(&in_flight[0]).is_err());
+}
+
+#[test]
+fn a_new_primary_completes_a_cluster_wide_change_to_async_mode() {
+    let mut fixture = Fixture::durable();
+    let value = SettingValue::Defined(AckMode::Async.name().into());
+    let setting = Change::Settings(SettingsUpdate {
+        entries: [(SettingKind::Parameter.key(b"ack-mode"), Some(value))].into(),
+        ..SettingsUpdate::default()
+    });
+    fixture.topology.apply(&setting).unwrap();
+    fixture.restart(Settings::default());
+    fixture.finish_loading(true);
+    fixture.publish();
+    fixture.settle();
+    assert_eq!(fixture.mode(), AckMode::Async);
 }

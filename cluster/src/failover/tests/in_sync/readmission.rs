@@ -42,7 +42,7 @@ impl Fixture {
 
     fn require_nodes(&mut self, min_insync: usize) {
         self.configure(Settings {
-            min_insync,
+            min_insync: MinInSync::Fixed(min_insync),
             ..self.settings
         });
     }

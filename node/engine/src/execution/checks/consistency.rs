@@ -318,7 +318,7 @@ fn refresh_member_state(core: &mut Core) {
     } else if view.is_current && std::mem::take(&mut state.has_recorded_writes) {
         journal.clear_last_write();
     }
-    let min_insync = view.min_insync;
+    let min_insync = view.min_insync(&core.params);
     state.lacks_replicas = view.in_sync_count.is_some_and(|count| count < min_insync);
     state.is_durable_primary = is_durable && !core.role.is_replica();
     // In a failover the topology changes first, so ignore a remaining lease once it lists another primary.

@@ -18,7 +18,7 @@ const NO_COPY: CommandError =
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::execution) enum MissingData {
     Witness,
-    /// A replica has not synced and has no keys, or has dropped its keys for a full resync that did not complete.
+    /// A replica has not synced and has no keys of its shard, or has dropped its keys for a full resync that did not complete.
     NoCopy,
 }
 
@@ -45,10 +45,16 @@ fn lacks_copy(core: &Core) -> bool {
     if shard.is_some_and(|shard| shard.slots.is_empty()) {
         return false;
     }
-    // Keys from the node's files, or from before a role change, are stale data, for `replica-serve-stale-data` to decide.
     let replication = &core.node.replication;
-    replication.is_flushed_for_resync()
-        || (!replication.has_synced() && core.keyspace.key_count() == 0)
+    if replication.is_flushed_for_resync() {
+        return true;
+    }
+    // A standalone node cannot know where its keys come from, so they are stale data, as in Redis.
+    let has_foreign_data = || {
+        let cluster = core.node.cluster.as_ref();
+        cluster.is_some_and(|it| it.detector.get().has_foreign_data)
+    };
+    !replication.has_synced() && (core.keyspace.key_count() == 0 || has_foreign_data())
 }
 
 pub(super) fn check_missing_data(it: &mut Request<'_>) -> Verdict {

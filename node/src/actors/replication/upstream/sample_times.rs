@@ -71,6 +71,11 @@ fn turn(link: &Link) -> Option<usize> {
         let peer = detector.peers.get(&node);
         peer.is_some_and(|it| it.is_linked && it.verdict == Verdict::Reachable)
     };
-    let turn = optional_turn(&view.topology, view.myself, view.min_insync, is_linked);
+    let turn = optional_turn(
+        &view.topology,
+        view.myself,
+        view.min_insync(&params),
+        is_linked,
+    );
     turn.filter(|_| healing::is_enabled(&params))
 }

@@ -10,6 +10,7 @@
 //!                incomplete_data.rs  after a loss of data: which copy serves
 //!                in_sync.rs          which replicas its replies wait for
 //!                lags.rs             which of them lag
+//!                delays.rs           which of them keep delaying replies
 //!                minimum.rs          how many of them it needs
 //!                solo.rs             whether the primary of a pair may do without its replica
 //!                mode.rs             whether it waits for any

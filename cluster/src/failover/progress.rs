@@ -80,6 +80,8 @@ pub enum Stage {
     ReplicaMigration,
     /// `node` stays out of the in-sync set for a while. Not part of a failover.
     ReadmissionDelayed,
+    /// `node` leaves the in-sync set because it keeps delaying replies. Not part of a failover.
+    SlowReplica,
     /// This primary cannot serve, and asks the node to take over.
     SteppingDown,
     /// The primary is outside the home region, and asks the node to take over.
@@ -284,6 +286,7 @@ impl Stage {
             Stage::Replicating => "replicating",
             Stage::ReplicaMigration => "reassigned",
             Stage::ReadmissionDelayed => "readmission-delayed",
+            Stage::SlowReplica => "slow-replica",
             Stage::SteppingDown => "stepping-down",
             Stage::MovingHome => "moving-home",
             Stage::Waiting => "waiting",

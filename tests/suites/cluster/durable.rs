@@ -59,6 +59,25 @@ fn dead_replica_leaves_and_rejoins_in_sync_set() {
 }
 
 #[test]
+fn replica_that_keeps_pausing_leaves_in_sync_set() {
+    let mut cluster = trio(&["--min-insync", "2"]);
+    let mut client = cluster.client(0);
+    let has_left = wait_until(TIMEOUT, || {
+        cluster.freeze(2);
+        client
+            .send(&["SET", "k", "1"])
+            .expect("the write to the socket succeeds");
+        let is_acknowledged = wait_until(QUIET_PERIOD, || client.is_readable());
+        cluster.thaw(2);
+        assert_eq!(client.receive().unwrap(), Value::ok());
+        // On a busy host, one pause can also exceed `isr-timeout`.
+        is_acknowledged && cluster.logs().contains("Removing a slow replica")
+    });
+    assert!(has_left, "{}", cluster.logs());
+    wait_for_in_sync(&cluster, 1);
+}
+
+#[test]
 fn writes_are_refused_while_too_few_are_in_sync() {
     let mut cluster = trio(&["--min-insync", "3"]);
     assert_eq!(cluster.call(0, "SET k 1"), Value::ok());

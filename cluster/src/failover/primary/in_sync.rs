@@ -15,7 +15,7 @@
 //! - The primary of a pair continues without its replica; see [`Solo`].
 //!
 //! A replica does not join while it reports an impairment or waits for its [`Readmission`], unless writes are refused
-//! without it.
+//! without it. One that keeps delaying replies leaves while other members can replace it; see [`Delays`].
 //!
 //! **No acknowledged write is lost:**
 //!
@@ -30,6 +30,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::Primary;
+use super::delays::Delays;
 use super::lags::Lags;
 use super::minimum::Minimum;
 use super::mode::ModeChoice;
@@ -100,6 +101,7 @@ struct ShardSyncState {
     /// Number of in-sync replicas that do not lag.
     healthy: usize,
     lags: Lags,
+    delays: Delays,
     solo: Solo,
     joining: Option<Joining>,
     proposed: Option<Proposed>,
@@ -358,8 +360,9 @@ impl InSyncTracker {
                 |it: &NodeId| replicas.contains(it) && progress.replicas.contains_key(it);
             state.leave_behind(members.filter(|it| !keeps_pace(it)));
         }
+        replicas = &replicas - state.solo.left_behind();
+        state.remove_slow(&mut replicas, progress, min_insync, cx);
         let left_behind = state.solo.left_behind();
-        replicas = &replicas - left_behind;
         if may_be_only_copy && replicas.is_empty() && !progress.has_unconfirmed_writes {
             replicas = &(&shard.in_sync - &progress.differing) - left_behind;
         }
@@ -393,6 +396,7 @@ impl ShardSyncState {
             applied_lagging: BTreeSet::new(),
             healthy: 0,
             lags: Lags::new(now),
+            delays: Delays::default(),
             solo: Solo::default(),
             joining: None,
             proposed: None,
@@ -530,7 +534,9 @@ impl ShardSyncState {
             None if !is_proposed => {
                 let is_due = |replica| self.readmission.is_due(replica, now);
                 let next = candidates
-                    .filter(|it| !self.solo.left_behind().contains(it))
+                    .filter(|it| {
+                        !self.solo.left_behind().contains(it) && !self.delays.excludes(*it)
+                    })
                     .filter(|&it| is_needed || (!is_impaired(it) && is_due(it)))
                     .min_by_key(|&it| (is_impaired(it), Some(it) <= self.failed_last, it));
                 self.joining = next.map(|replica| Joining {
@@ -541,6 +547,26 @@ impl ShardSyncState {
             }
             None => {}
         }
+    }
+
+    /// Removes the replicas that keep delaying replies from the desired set.
+    fn remove_slow(
+        &mut self,
+        replicas: &mut BTreeSet<NodeId>,
+        progress: &ReplicationProgress,
+        min_insync: usize,
+        cx: &mut Context<'_>,
+    ) {
+        self.delays.record(&*replicas & &self.in_sync, progress, cx);
+        let review = self.delays.review(min_insync, cx);
+        if let Some(replica) = review.removed {
+            let reason = "it keeps delaying replies";
+            (cx.local).log_step(Stage::SlowReplica, self.shard, replica, reason);
+        }
+        for replica in review.recalled {
+            self.readmission.waive(replica, cx.now);
+        }
+        replicas.retain(|&it| !self.delays.excludes(it));
     }
 
     /// Returns the in-sync set that the current offsets call for.

@@ -8,7 +8,7 @@ use crate::id::NodeId;
 use crate::view::Verdict;
 
 /// A longer gap between samples is a local stall and does not count as replica lag.
-const STALL_MS: u64 = 200;
+pub(super) const STALL_MS: u64 = 200;
 
 #[derive(Debug)]
 pub(super) struct Lags {

@@ -1,6 +1,7 @@
 //! The primary: it decides whether this node may serve and which replicas may succeed it, and hands over its role.
 
 mod authority;
+mod delays;
 mod home;
 mod in_sync;
 mod incomplete_data;

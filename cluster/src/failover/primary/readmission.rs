@@ -53,6 +53,13 @@ impl Readmission {
         self.backoffs.insert(replica, Backoff { failures, until });
     }
 
+    /// Ends the replica's backoff.
+    pub(super) fn waive(&mut self, replica: NodeId, now: u64) {
+        if let Some(backoff) = self.backoffs.get_mut(&replica) {
+            backoff.until = backoff.until.min(now);
+        }
+    }
+
     /// Returns whether the replica may try to join.
     pub(super) fn is_due(&self, replica: NodeId, now: u64) -> bool {
         self.backoffs.get(&replica).is_none_or(|it| now >= it.until)

@@ -39,6 +39,9 @@ pub(super) fn failover_step(local: &Node, step: Step) {
         Stage::ReadmissionDelayed => {
             info!(%shard, replica = %node, reason, "Delaying a replica's return to the in-sync set")
         }
+        Stage::SlowReplica => {
+            info!(%shard, replica = %node, reason, "Removing a slow replica from the in-sync set")
+        }
         _ => info!(stage = %stage.name(), %shard, epoch, %node, reason, "Failover"),
     }
 }

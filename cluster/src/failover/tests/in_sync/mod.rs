@@ -1,6 +1,7 @@
 //! Tests which replicas a primary waits for and which in-sync sets it proposes.
 
 mod defaults;
+mod delays;
 mod lost_data;
 mod mode_changes;
 mod predecessor;
@@ -23,6 +24,9 @@ struct Fixture {
     is_linked: [bool; 3],
     differing: BTreeSet<NodeId>,
     has_unconfirmed_writes: bool,
+    is_isr_timeout_extended: bool,
+    /// By how many ping cycles the pongs of each node are late.
+    cycles_away: [u64; 3],
     /// What the heartbeats of each node report.
     impairments: [Option<Impairment>; 3],
     /// The effects so far on the reply gate, which holds replies until writes are durable.
@@ -87,6 +91,8 @@ impl Fixture {
             is_linked: [true; 3],
             differing: BTreeSet::new(),
             has_unconfirmed_writes: false,
+            is_isr_timeout_extended: false,
+            cycles_away: [0; 3],
             impairments: [None; 3],
             gate_effects: Vec::new(),
             proposed: Vec::new(),
@@ -165,6 +171,13 @@ impl Fixture {
         self.handle(Event::Configure(settings));
     }
 
+    fn require_nodes(&mut self, min_insync: usize) {
+        self.configure(Settings {
+            min_insync: MinInSync::Fixed(min_insync),
+            ..self.settings
+        });
+    }
+
     /// Advances one tick, in which the linked replicas send pongs.
     fn tick(&mut self) {
         self.now += 25;
@@ -174,7 +187,9 @@ impl Fixture {
                 data: Some(data_state(true)),
                 suspects: Vec::new(),
             };
-            let message = pong(self.failover.local.seq(), report);
+            let mut ping_seq = self.failover.local.seq();
+            ping_seq.number -= self.cycles_away[number];
+            let message = pong(ping_seq, report);
             if self.is_linked[number] {
                 let from = node(number);
                 if let impairment @ Some(_) = self.impairments[number] {
@@ -195,6 +210,7 @@ impl Fixture {
             replicas: replicas.collect(),
             differing: self.differing.clone(),
             has_unconfirmed_writes: self.has_unconfirmed_writes,
+            is_isr_timeout_extended: self.is_isr_timeout_extended,
             ..ReplicationProgress::default()
         }));
     }

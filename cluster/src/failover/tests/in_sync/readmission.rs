@@ -39,13 +39,6 @@ impl Fixture {
         let is_attempt = |it: &&GateEffect| matches!(it, GateEffect::Await(to) if to.contains(&2));
         self.gate_effects.iter().filter(is_attempt).count()
     }
-
-    fn require_nodes(&mut self, min_insync: usize) {
-        self.configure(Settings {
-            min_insync: MinInSync::Fixed(min_insync),
-            ..self.settings
-        });
-    }
 }
 
 #[test]

@@ -84,6 +84,36 @@ fn runs_under_systemd_syscall_filter() {
 }
 
 #[test]
+fn background_threads_get_their_priority_under_our_own_unit() {
+    let unit = include_str!("../../deploy/almandine.service");
+    // Otherwise a filter in a drop-in file would kill the node.
+    assert!(unit.contains("\nSystemCallErrorNumber=EPERM\n"));
+    let variables = unit
+        .lines()
+        .filter_map(|it| it.strip_prefix("Environment="));
+    let mut variables = Vec::from_iter(variables.filter_map(|it| it.split_once('=')));
+    variables.push(("INVOCATION_ID", "a-test"));
+    // Like that of `PrivateDevices`, this filter permits the calls for scheduling.
+    let start = ServerBuilder::new(Server::Almandine).without_io_uring();
+    let node = start
+        .environment(&variables)
+        .run()
+        .expect("the node starts");
+    let is_batch = |thread: std::fs::DirEntry| {
+        let stat = std::fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
+        // The policy is the 39th field after the name.
+        let policy = stat
+            .rsplit_once(") ")
+            .and_then(|it| it.1.split(' ').nth(38));
+        policy == Some(&libc::SCHED_BATCH.to_string())
+    };
+    assert!(wait_until(TIMEOUT, || {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", node.pid()));
+        threads.expect("the node runs").flatten().any(is_batch)
+    }));
+}
+
+#[test]
 fn every_kind_of_listener_is_ready() {
     let node = TestNode::start_with(&["--unixsocket", "node.sock"]);
     node.wait_for_log("Ready to accept connections unix\n");

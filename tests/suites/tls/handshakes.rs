@@ -50,6 +50,37 @@ fn incomplete_handshakes_time_out_without_blocking() {
 }
 
 #[test]
+fn no_handshake_is_computed_for_a_client_that_has_left() {
+    let authority = CertificateAuthority::new();
+    let (mut node, address) = authority.node(&[]);
+    node.allow_warning("Error accepting a client connection");
+    // The node rejects the key share in the first hello of this client, and requests a second one.
+    for is_retry in [false, true] {
+        let socket = connect(address);
+        let mut client = authority.secure(socket.try_clone().expect("a socket"), "client");
+        let mut send_hello = || {
+            socket.set_nonblocking(true).expect("a socket");
+            // It fails, or returns early, once it would have to wait for the node.
+            let _ = client.write(b"PING\r\n");
+            socket.set_nonblocking(false).expect("a socket");
+        };
+        node.freeze();
+        send_hello();
+        if is_retry {
+            node.thaw();
+            socket.peek(&mut [0]).expect("the node replies");
+            node.freeze();
+            send_hello();
+        }
+        let closed = socket.shutdown(std::net::Shutdown::Write);
+        closed.expect("a socket");
+        node.thaw();
+        assert_eq!(read_until_closed(socket), b"", "retry: {is_retry}");
+    }
+    authority.client(address, Some("client")).ping();
+}
+
+#[test]
 fn other_protocols_are_disconnected() {
     let authority = CertificateAuthority::new();
     let (mut node, address) = authority.node(&[]);

@@ -9,6 +9,7 @@
 
 use std::any::Any;
 use std::fmt;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak, mpsc};
 
 use crate::cluster::publish_queue::Publish;
@@ -139,6 +140,8 @@ pub struct Rebind {
 pub struct DictionaryRequest {
     pub(crate) training: Arc<SharedTraining>,
     pub urgency: Urgency,
+    /// Set once writes may be waiting for the result.
+    pub is_memory_short: Arc<AtomicBool>,
     pub(crate) result: mpsc::Sender<Trained>,
 }
 
@@ -173,7 +176,7 @@ pub enum Urgency {
 }
 
 impl DictionaryRequest {
-    /// Blocks for up to a second.
+    /// Takes about a second of CPU time.
     pub fn run(self) {
         // This fails if another thread has finished the same training first, or the node has stopped.
         let _ = self.result.send(self.training.run());

@@ -15,7 +15,7 @@ use actix::{
     Actor, Addr, Arbiter, AsyncContext, Context, Handler, Recipient, ResponseFuture, SpawnHandle,
 };
 use almandine_engine::node::Node;
-use almandine_platform::net::OwnedSocket;
+use almandine_platform::net::{OwnedSocket, is_at_end};
 use almandine_platform::process;
 use almandine_tls::{Credentials, Session};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -185,7 +185,10 @@ pub(super) async fn run_handshake(
                 return Ok(());
             }
             received.clear();
-            if stream.read_buf(&mut received).await? == 0 {
+            let count = stream.read_buf(&mut received).await?;
+            // In a storm of connections, clients time out while their hello waits here. Serving those would make the next
+            // ones time out too. A later message is processed, because requests may follow it.
+            if count == 0 || (session.awaits_hello() && is_at_end(&stream)) {
                 return Err(io::Error::from(ErrorKind::UnexpectedEof));
             }
         }

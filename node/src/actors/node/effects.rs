@@ -58,7 +58,8 @@ fn train(request: DictionaryRequest) {
     {
         warn!(%error, "Cannot lower the priority of the thread that trains a compression dictionary");
     }
-    request.run();
+    let is_memory_short = request.is_memory_short.clone();
+    almandine_platform::process::run_within_quota(&is_memory_short, || request.run());
 }
 
 impl Addresses {

@@ -22,7 +22,7 @@ use rustls::client::{ClientConnectionData, UnbufferedClientConnection};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
 use rustls::unbuffered::{ConnectionState, EncodeError, EncodeTlsData, UnbufferedStatus};
-use rustls::{ClientConfig, CommonState, Error, ServerConfig, SupportedCipherSuite};
+use rustls::{ClientConfig, CommonState, Error, HandshakeKind, ServerConfig, SupportedCipherSuite};
 
 use crate::certificate::SubjectNames;
 
@@ -293,6 +293,15 @@ impl Session {
                 return;
             }
         }
+    }
+
+    /// Returns whether this is a server that has yet to accept a `ClientHello`, for which it computes a key and a signature.
+    pub fn awaits_hello(&self) -> bool {
+        let state = self.state();
+        let is_retry = state.handshake_kind() == Some(HandshakeKind::FullWithHelloRetryRequest)
+            && state.negotiated_key_exchange_group().is_none();
+        matches!(self.connection, Connection::Server(_))
+            && (state.protocol_version().is_none() || is_retry)
     }
 
     /// Advances the handshake and returns whether it is complete. The caller must send [`Session::take_outgoing`]

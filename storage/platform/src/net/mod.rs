@@ -8,8 +8,10 @@ mod reactor;
 mod system;
 
 use std::io;
+use std::mem::MaybeUninit;
 
 pub use reactor::ReactorSocket;
+use socket2::SockRef;
 pub use system::*;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -27,6 +29,15 @@ pub fn register_stream(socket: OwnedSocket) -> io::Result<TcpStream> {
     let stream = std::net::TcpStream::from(socket);
     stream.set_nonblocking(true)?;
     TcpStream::from_std(stream)
+}
+
+/// Returns whether the peer has closed or reset the connection, and no input is left. Unlike a read, it does not rely on the
+/// reactor's last poll.
+pub fn is_at_end(stream: &TcpStream) -> bool {
+    match SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]) {
+        Ok(count) => count == 0,
+        Err(error) => error.kind() == io::ErrorKind::ConnectionReset,
+    }
 }
 
 /// Registers a listener with the current thread. Windows does not promise that a duplicate stays non-blocking.

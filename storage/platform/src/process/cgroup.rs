@@ -1,4 +1,4 @@
-//! The memory limit of the container or systemd unit that the process runs in.
+//! The memory and CPU limits of the container or systemd unit that the process runs in.
 
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
@@ -58,6 +58,42 @@ fn lowest_limit(read: impl Fn(&Path) -> io::Result<String>) -> io::Result<Option
     Ok(limits.into_iter().flatten().min())
 }
 
+/// Returns the CPU quota in cores, if there is one.
+pub(super) fn cpu_quota() -> Option<f64> {
+    lowest_quota(|path| fs::read_to_string(path).ok())
+}
+
+fn lowest_quota(read: impl Fn(&Path) -> Option<String>) -> Option<f64> {
+    // Without a quota, the first number is `max` or -1.
+    let cores = |quota: &str, period: &str| {
+        let number = |text: &str| text.trim().parse::<u64>().ok();
+        Some(number(quota)? as f64 / number(period)? as f64)
+    };
+    let version_2 = |dir: &Path| {
+        let text = read(&Path::new("/sys/fs/cgroup").join(dir).join("cpu.max"))?;
+        let (quota, period) = text.split_once(' ')?;
+        cores(quota, period)
+    };
+    let version_1 = |dir: &Path| {
+        let read = |name: &str| read(&Path::new("/sys/fs/cgroup/cpu").join(dir).join(name));
+        cores(&read("cpu.cfs_quota_us")?, &read("cpu.cfs_period_us")?)
+    };
+    let mut quotas = Vec::new();
+    for line in read(Path::new("/proc/self/cgroup"))?.lines() {
+        let fields = line.split_once(':').and_then(|it| it.1.split_once(":/"));
+        let Some((controllers, own)) = fields else {
+            continue;
+        };
+        let dirs = Path::new(own).ancestors();
+        if controllers.is_empty() {
+            quotas.extend(dirs.filter_map(version_2));
+        } else if controllers.split(',').any(|it| it == "cpu") {
+            quotas.extend(dirs.filter_map(version_1));
+        }
+    }
+    quotas.into_iter().reduce(f64::min)
+}
+
 fn hierarchical_limit(statistics: &str) -> Option<u64> {
     let mut lines = statistics.lines();
     let value = lines.find_map(|line| line.strip_prefix("hierarchical_memory_limit "))?;
@@ -104,6 +140,34 @@ mod tests {
             ("", None),
         ] {
             assert_eq!(limit(own, libc::ENOENT).unwrap(), expected, "{own}");
+        }
+    }
+
+    #[test]
+    fn finds_the_lowest_cpu_quota_in_either_cgroup_version() {
+        let files = [
+            ("a/b/cpu.max", "max 100000\n"),
+            ("a/small/cpu.max", "25000 100000\n"),
+            ("a/cpu.max", "100000 50000\n"),
+            ("cpu/c/d/cpu.cfs_quota_us", "-1\n"),
+            ("cpu/c/d/cpu.cfs_period_us", "100000\n"),
+            ("cpu/c/cpu.cfs_quota_us", "50000\n"),
+            ("cpu/c/cpu.cfs_period_us", "100000\n"),
+        ];
+        for (own, expected) in [
+            ("0::/a/b\n", Some(2.0)),
+            ("0::/a/small\n", Some(0.25)),
+            ("2:cpu,cpuacct:/c/d\n0::/\n", Some(0.5)),
+            ("3:cpuset:/c\n0::/\n", None),
+        ] {
+            let quota = lowest_quota(|path| match path.strip_prefix("/sys/fs/cgroup") {
+                Ok(name) => {
+                    let file = files.iter().find(|it| Path::new(it.0) == name);
+                    file.map(|it| it.1.to_owned())
+                }
+                Err(_) => Some(own.to_owned()),
+            });
+            assert_eq!(quota, expected, "{own}");
         }
     }
 

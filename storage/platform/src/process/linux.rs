@@ -9,6 +9,7 @@ use std::{fs, io};
 
 use super::CpuTime;
 pub use super::cgroup::memory_limit;
+pub use super::pacing::run_within_quota;
 use crate::check;
 use crate::confinement::is_confined_service;
 

@@ -183,6 +183,11 @@ pub fn allow_huge_pages(_: bool) -> io::Result<()> {
     Ok(())
 }
 
+/// There is no CPU quota to share.
+pub fn run_within_quota(_: &std::sync::atomic::AtomicBool, work: impl FnOnce()) {
+    work();
+}
+
 /// There are no cgroups.
 pub fn memory_limit() -> Option<u64> {
     None

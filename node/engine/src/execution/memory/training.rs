@@ -1,10 +1,12 @@
 //! Runs the training of a compression dictionary on another thread.
 //!
 //! The thread gets only idle CPU time, so that it delays no client even on a single core. It cannot raise its priority
-//! again, so a training that becomes urgent starts a second thread, and the first result counts.
+//! again, so a training that becomes urgent starts a second thread, and the first result counts. Under a CPU quota,
+//! each thread keeps to a share of it until memory is short.
 
 use std::sync::Arc;
-use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, Receiver, TryRecvError};
 use std::time::Duration;
 
 use almandine_storage::keyspace::compression::{Trained, Training};
@@ -19,8 +21,9 @@ pub(super) struct RunningTraining {
     result: Receiver<Trained>,
     /// The uptime at the start.
     started: Duration,
-    /// What the urgent thread needs, until it is started.
-    reserve: Option<(Arc<SharedTraining>, Sender<Trained>)>,
+    is_memory_short: Arc<AtomicBool>,
+    /// The request for the urgent thread, until it is started.
+    reserve: Option<DictionaryRequest>,
 }
 
 impl RunningTraining {
@@ -32,11 +35,19 @@ impl RunningTraining {
     ) -> Self {
         let training = SharedTraining::new(training);
         let (sender, result) = mpsc::channel();
-        let reserve = (urgency == Urgency::WhenIdle).then(|| (training.clone(), sender.clone()));
-        request(training, sender, urgency, effects);
+        let is_memory_short = Arc::new(AtomicBool::new(urgency == Urgency::Now));
+        let request = |urgency| DictionaryRequest {
+            training: training.clone(),
+            urgency,
+            is_memory_short: is_memory_short.clone(),
+            result: sender.clone(),
+        };
+        let reserve = (urgency == Urgency::WhenIdle).then(|| request(Urgency::Now));
+        submit(request(urgency), effects);
         RunningTraining {
             result,
             started: now,
+            is_memory_short,
             reserve,
         }
     }
@@ -49,28 +60,21 @@ impl RunningTraining {
         effects: &EffectSink,
     ) -> Result<Trained, TryRecvError> {
         let result = self.result.try_recv();
+        if urgency == Urgency::Now {
+            self.is_memory_short.store(true, Ordering::Relaxed);
+        }
         let is_urgent = urgency == Urgency::Now || now > self.started + IDLE_TIMEOUT;
         if result.is_err()
             && is_urgent
-            && let Some((training, sender)) = self.reserve.take()
+            && let Some(request) = self.reserve.take()
         {
-            request(training, sender, Urgency::Now, effects);
+            submit(request, effects);
         }
         result
     }
 }
 
-fn request(
-    training: Arc<SharedTraining>,
-    result: Sender<Trained>,
-    urgency: Urgency,
-    effects: &EffectSink,
-) {
-    let request = DictionaryRequest {
-        training,
-        urgency,
-        result,
-    };
+fn submit(request: DictionaryRequest, effects: &EffectSink) {
     if effects.has_handler() {
         effects.emit(Effect::TrainDictionary(Box::new(request)));
     } else {

@@ -48,6 +48,22 @@ fn a_primary_whose_data_port_is_cut_off_is_replaced() {
 }
 
 #[test]
+fn a_primary_steps_down_only_after_its_replicas_extra_time_for_a_large_write() {
+    // Without an AOF, a slow disk cannot be another reason to step down.
+    let plan = group_plan(&DURABLE).args(&["--appendonly", "no"]);
+    let (group, former) = group(plan.args(&SHORT_STALL_TIMEOUT).proxies(), 3);
+    let (mut client, large) = (group.client(former), "v".repeat(120 << 20));
+    let queued = client.pipeline(&[vec!["MULTI"], vec!["SET", "k", &large]]);
+    queued.expect("the write is queued");
+    group.block_client_port(former, LinkFault::Silent);
+    client.send(&["EXEC"]).expect("the node is connected");
+    // The write earns 12 s. Without it, the primary steps down after 4 s of silence.
+    let is_cut_off = || group.logs().contains("no replica reaches");
+    assert!(!wait_until(Duration::from_secs(7), is_cut_off));
+    assert_serves(&group, group.wait_for_primary_except(Some(former)));
+}
+
+#[test]
 fn fails_over_when_all_replicas_lag() {
     let (mut group, former) = group(
         group_plan(&DURABLE)

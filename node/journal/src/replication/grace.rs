@@ -2,7 +2,8 @@
 //!
 //! A replica needs about as long for a command as the primary did. While a grace period lasts, neither `isr-timeout`
 //! (after which a replica no longer counts as in sync) nor `ack-timeout` (after which a reply stops waiting for
-//! replicas) runs. A tick is a run of a command thread's periodic timer.
+//! replicas) runs, and a silent replica counts as in contact.
+//! A tick is a run of a command thread's periodic timer.
 
 use std::time::{Duration, Instant};
 
@@ -70,6 +71,10 @@ impl Tick {
 }
 
 impl Period {
+    fn lasts(&self, journal: &Journal) -> bool {
+        Instant::now() < self.until && self.is_unconfirmed(journal)
+    }
+
     fn is_unconfirmed(&self, journal: &Journal) -> bool {
         journal.confirmed().is_some_and(|it| it < self.offset)
     }
@@ -104,7 +109,12 @@ impl AckGracePeriod {
     /// Returns whether missing acknowledgements are explained by a stall or large write on the primary.
     pub fn is_active(&self, journal: &Journal) -> bool {
         let state = self.0.lock();
-        let lasts = |it: Period| Instant::now() < it.until && it.is_unconfirmed(journal);
-        state.ticked.is_some_and(|at| at.elapsed() > STALL) || state.period.is_some_and(lasts)
+        state.ticked.is_some_and(|at| at.elapsed() > STALL)
+            || state.period.is_some_and(|it| it.lasts(journal))
+    }
+
+    /// Returns whether the required replicas may still be applying a slow or large write.
+    pub fn has_period(&self, journal: &Journal) -> bool {
+        self.0.lock().period.is_some_and(|it| it.lasts(journal))
     }
 }

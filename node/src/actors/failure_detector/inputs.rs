@@ -62,8 +62,11 @@ pub(crate) fn settings(params: &Params) -> Settings {
 }
 
 pub(super) fn health_sample(node: &Node, solo: &SoloRecord) -> HealthSample {
+    // A replica sends nothing while it applies a large write.
+    let may_be_applying = node.replication.grace.has_period(&node.journal);
     let has_replica_contact = node.replication.replicas().iter().any(|replica| {
-        replica.state() != ReplicaState::Online
+        may_be_applying
+            || replica.state() != ReplicaState::Online
             || steady_ms() - replica.last_io_ms() < CONTACT_TIMEOUT_MS
     });
     // A slow command is not a loss of contact, although it blocks the thread that reads the replicas' acknowledgements.

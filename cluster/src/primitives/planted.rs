@@ -132,6 +132,7 @@ bugs! {
         DistrustedAof,
         FlagChoosesFiles,
         IgnoredChecksum,
+        UnconfirmedRead,
     }
 }
 

@@ -172,6 +172,7 @@ simulations! {
             ("DistrustedAof", "promise --only losthost/witness --count 8", "does not serve"),
             ("FlagChoosesFiles", "promise --only aofoff/standalone --count 3", "writes are lost"),
             ("IgnoredChecksum", "promise --only damageddisk/standalone --count 8", "has a Flipped"),
+            ("UnconfirmedRead", "contract --only unconfirmed/three/aof/durable", "not linearizable"),
         ] {
             // Under one seed, a timer can fire within the few milliseconds in which a crash exposes this bug.
             let seeds = if bug == "UnrecordedResync" { 5 } else { 1 };

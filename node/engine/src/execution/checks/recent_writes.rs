@@ -5,6 +5,7 @@
 
 use almandine_catalog::keys::{self, KeyParser};
 use almandine_catalog::{Args, Flags, Traits};
+use almandine_cluster::planted::Bug;
 use almandine_datatypes::Changes;
 use almandine_datatypes::changes::ChangedKeys;
 
@@ -81,6 +82,9 @@ impl RecentWrites {
 
     #[inline]
     fn offset_of(&self, key: &[u8]) -> u64 {
+        if Bug::UnconfirmedRead.is_planted() {
+            return 0;
+        }
         let hash = ChangedKeys::hash(key);
         let bucket = &self.buckets[hash as usize % BUCKETS];
         match bucket.hash == hash {

@@ -80,32 +80,42 @@ impl Counter {
                 _ => return,
             },
         };
-        let key = format!("{}counter", TAGS[1]);
-        for is_increment in [true, false]
-            .into_iter()
-            .cycle()
-            .take_while(|_| self.is_running())
-        {
-            let command = if is_increment { "INCR" } else { read };
-            let sent_at = Instant::now();
-            let Ok(reply) = client.call(&[command, &key]) else {
+        let commands = ["INCR", read].into_iter().cycle();
+        for command in commands.take_while(|_| self.is_running()) {
+            if self.call(&mut client, node, command).is_none() {
                 return;
-            };
-            let number = || match reply {
-                Value::NilBulk => Some(0),
-                _ => reply.integer().or_else(|| reply.text()?.parse().ok()),
-            };
-            if let Some(value) = number().filter(|_| !reply.is_error()) {
-                self.operations().push(Operation {
-                    node,
-                    is_increment,
-                    sent_at,
-                    answered_at: Instant::now(),
-                    value,
-                });
             }
             thread::sleep(PACE);
         }
+    }
+
+    /// Runs one INCR or GET on a new connection, and returns whether it has succeeded.
+    pub(super) fn request(&self, node: SocketAddr, command: &str) -> bool {
+        Client::connect(node).is_ok_and(|mut client| {
+            client.timeout(REPLY_TIMEOUT);
+            let reply = self.call(&mut client, node, command);
+            reply.is_some_and(|it| !it.is_error())
+        })
+    }
+
+    /// Returns the reply, and records it if it is a number.
+    fn call(&self, client: &mut Client, node: SocketAddr, command: &str) -> Option<Value> {
+        let (key, sent_at) = (format!("{}counter", TAGS[1]), Instant::now());
+        let reply = client.call(&[command, &key]).ok()?;
+        let number = match reply {
+            Value::NilBulk => Some(0),
+            _ => reply.integer().or_else(|| reply.text()?.parse().ok()),
+        };
+        if let Some(value) = number.filter(|_| !reply.is_error()) {
+            self.operations().push(Operation {
+                node,
+                is_increment: command == "INCR",
+                sent_at,
+                answered_at: Instant::now(),
+                value,
+            });
+        }
+        Some(reply)
     }
 
     fn operations(&self) -> MutexGuard<'_, Vec<Operation>> {

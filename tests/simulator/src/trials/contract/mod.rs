@@ -7,7 +7,8 @@
 //! with a witness, three nodes and a cluster. A client records when each write was acknowledged. Its stories restart
 //! nodes in any order, delay the replication stream and the load of files, crash the primary, and cut the power while a
 //! host stays away. They fail if more is lost than the contract allows, or if the shard does not serve in time while
-//! the faults last. A quarter of the deployments have the default timers, and the others shorter ones.
+//! the faults last. A quarter of the deployments have the default timers, and the others shorter ones. In durable
+//! mode, one story reads a write that the next failover loses.
 //!
 //! `contract --regions` runs those stories on a group and a cluster that span three regions, and adds stories in which
 //! regions are cut off or lost. Each pair of regions has its own round trip of up to 250 ms, and half of the networks

@@ -1,6 +1,6 @@
 //! What happens to a deployment, and what the contract promises for it.
 
-use std::thread::sleep;
+use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use almandine_storage::Rng;
@@ -62,6 +62,14 @@ pub(super) const STORIES: &[Story] = &[
         name: "stale",
         applies: |layout, _| layout != Layout::Pair,
         run: crash_far_ahead_of_the_replicas,
+    },
+    Story {
+        name: "unconfirmed",
+        // The counter of a regional layout has other clients, whose increments could hide the loss of this one.
+        applies: |layout, setting| {
+            setting.mode == Mode::Durable && layout != Layout::Pair && !layout.has_regions()
+        },
+        run: read_a_write_that_is_then_lost,
     },
     Story {
         name: "outage",
@@ -264,6 +272,29 @@ fn crash_with_lag(stage: &mut Stage, lag: Duration, rng: &mut Rng) -> Done {
         return return_to_a_shard_that_waits(stage, primary, restarts_all);
     }
     expect_bounded_loss(stage)
+}
+
+/// The primary runs an increment that reaches no replica, gets a read of it while its lease lasts, and loses power. If it
+/// has replied to that read, its successor contradicts it.
+fn read_a_write_that_is_then_lost(stage: &mut Stage, _: &mut Rng) -> Done {
+    let read_or_write = |stage: &Stage, command: &str| {
+        let primary = stage.host(stage.primary()?).address();
+        let has_succeeded = stage.counter.request(primary, command);
+        (has_succeeded.then_some(())).ok_or_else(|| format!("{command} of the counter has failed"))
+    };
+    read_or_write(stage, "INCR")?;
+    let primary = stage.host(stage.primary()?);
+    os::note(primary.id, "isolated");
+    os::isolate(primary.id);
+    for command in ["INCR", "GET"] {
+        let (counter, address) = (stage.counter.clone(), primary.address());
+        thread::spawn(move || counter.request(address, command));
+        sleep(Duration::from_millis(50));
+    }
+    os::cut_power(primary.id, Survivors::TornAppends);
+    stage.expect_service(stage.recovery())?;
+    read_or_write(stage, "GET")?;
+    stage.expect_no_loss()
 }
 
 /// No replica was recent enough. The best copy serves once the primary is back, even if its files are old.

@@ -1,5 +1,7 @@
 //! Channel permissions of a selector.
 
+use std::collections::BTreeMap;
+
 use almandine_catalog::channels::Kind;
 use almandine_storage::primitives::glob;
 
@@ -7,7 +9,8 @@ use almandine_storage::primitives::glob;
 pub(super) struct Channels {
     /// Set by `&*`.
     pub(super) all_allowed: bool,
-    pub(super) patterns: Vec<Vec<u8>>,
+    /// Each pattern with its position among the rules.
+    patterns: BTreeMap<Vec<u8>, usize>,
 }
 
 impl Channels {
@@ -15,10 +18,11 @@ impl Channels {
     /// the channels that it will match are unknown.
     pub(super) fn allows(&self, kind: Kind, name: &[u8]) -> bool {
         self.all_allowed
-            || self.patterns.iter().any(|pattern| match kind {
-                Kind::Pattern => pattern == name,
-                Kind::Channel | Kind::Shard => glob::matches(pattern, name),
-            })
+            || match kind {
+                Kind::Pattern => self.patterns.contains_key(name),
+                Kind::Channel | Kind::Shard => glob::candidates(&self.patterns, name)
+                    .any(|(pattern, _)| glob::matches(pattern, name)),
+            }
     }
 
     /// Clears the patterns and allows either all channels or none.
@@ -30,17 +34,19 @@ impl Channels {
     }
 
     pub(super) fn add(&mut self, pattern: &[u8]) {
-        if !self.patterns.iter().any(|known| known == pattern) {
-            self.patterns.push(pattern.to_vec());
-        }
+        let position = self.patterns.len();
+        self.patterns.entry(pattern.to_vec()).or_insert(position);
     }
 
     /// Returns the equivalent rules, such as `&a* &b`.
     pub(super) fn rules(&self) -> Vec<Vec<u8>> {
-        let rule = |pattern: &Vec<u8>| [b"&", pattern.as_slice()].concat();
-        match self.all_allowed {
-            true => vec![b"&*".to_vec()],
-            false => self.patterns.iter().map(rule).collect(),
+        if self.all_allowed {
+            return vec![b"&*".to_vec()];
         }
+        let mut rules = vec![Vec::new(); self.patterns.len()];
+        for (pattern, position) in &self.patterns {
+            rules[*position] = [b"&", pattern.as_slice()].concat();
+        }
+        rules
     }
 }

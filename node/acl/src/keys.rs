@@ -3,6 +3,8 @@
 //! Most patterns have the form `prefix*`. For those, the first eight bytes after the prefix that all share are compared
 //! as one `u64`, so twenty patterns cost little more than one.
 
+use std::collections::BTreeMap;
+
 use almandine_catalog::KeyFlags;
 use almandine_storage::primitives::glob;
 
@@ -42,6 +44,8 @@ pub(super) struct Keys {
     /// Set by `~*`.
     pub(super) all_allowed: bool,
     patterns: Vec<Pattern>,
+    /// Index into `patterns` for each pattern's text.
+    by_text: BTreeMap<Vec<u8>, usize>,
     /// Longest common prefix of the patterns in `prefixes`.
     common: Vec<u8>,
     /// Filters for the patterns that are `prefix*` or a literal key.
@@ -133,12 +137,20 @@ impl Keys {
 
     /// Adds a pattern, or extends its permissions if it already exists.
     pub(super) fn add(&mut self, text: &[u8], permissions: Permissions) {
-        let known = self.patterns.iter_mut().find(|known| known.text == text);
-        match known {
-            Some(known) => known.permissions = known.permissions.with(permissions),
-            None => self.patterns.push(Pattern::new(text, permissions)),
+        let index = *self
+            .by_text
+            .entry(text.to_vec())
+            .or_insert(self.patterns.len());
+        if let Some(known) = self.patterns.get_mut(index) {
+            known.permissions = known.permissions.with(permissions);
+            return;
         }
-        self.rebuild_index();
+        self.patterns.push(Pattern::new(text, permissions));
+        if self.patterns[index].is_plain() {
+            self.add_prefix(index);
+        } else {
+            self.glob_indexes.push(index);
+        }
     }
 
     /// Returns the equivalent rules, such as `~a* %R~b`.
@@ -159,22 +171,26 @@ impl Keys {
         self.patterns.iter().map(rule).collect()
     }
 
-    fn rebuild_index(&mut self) {
-        let indexes = 0..self.patterns.len();
-        (self.prefix_indexes, self.glob_indexes) =
-            indexes.partition(|index| self.patterns[*index].is_plain());
-        let prefixes = self.prefix_indexes.iter().map(|index| {
-            let Pattern { text, length, .. } = &self.patterns[*index];
+    /// Adds the filter of a plain pattern. The earlier filters change only if the common prefix becomes shorter.
+    fn add_prefix(&mut self, index: usize) {
+        let literal = |index: usize| {
+            let Pattern { text, length, .. } = &self.patterns[index];
             &text[..*length]
-        });
-        let common = prefixes.clone().reduce(|common, text| {
-            let same = common.iter().zip(text).take_while(|(a, b)| a == b);
-            &common[..same.count()]
-        });
-        let common = common.unwrap_or_default().to_vec();
-        let suffixes = prefixes.map(|text| &text[common.len()..]);
-        self.prefixes = suffixes.map(KeyPrefix::new).collect();
-        self.common = common;
+        };
+        if self.prefix_indexes.is_empty() {
+            self.common = literal(index).to_vec();
+        }
+        self.prefix_indexes.push(index);
+        let pairs = self.common.iter().zip(literal(index));
+        let shared = pairs.take_while(|(a, b)| a == b).count();
+        if shared < self.common.len() {
+            self.common.truncate(shared);
+            self.prefixes.clear();
+        }
+        for index in &self.prefix_indexes[self.prefixes.len()..] {
+            self.prefixes
+                .push(KeyPrefix::new(&literal(*index)[shared..]));
+        }
     }
 }
 

@@ -1,11 +1,11 @@
 //! The latest pub/sub messages. After a failover, publishers can reach the new primary before the subscribers do.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use almandine_catalog::channels::Kind;
 use almandine_cluster::replication_ids::Id;
 use almandine_protocol::Reply;
-use almandine_storage::primitives::glob::Glob;
+use almandine_storage::primitives::glob::{self, Glob};
 use foldhash::HashSet;
 
 use crate::state::Subscription;
@@ -86,7 +86,8 @@ impl RecentMessages {
         };
         let channels: HashSet<&[u8]> = names(Kind::Channel).collect();
         let shard_channels: HashSet<&[u8]> = names(Kind::Shard).collect();
-        let patterns = Vec::from_iter(names(Kind::Pattern).map(|name| (name, Glob::new(name))));
+        let patterns =
+            BTreeMap::from_iter(names(Kind::Pattern).map(|name| (name, Glob::new(name))));
         let mut write = |words: &[&[u8]]| {
             reply.push(words.len());
             words.iter().for_each(|word| reply.bulk(word));
@@ -109,7 +110,7 @@ impl RecentMessages {
             if exact.contains(&**channel) {
                 write(&[kind.message().as_bytes(), channel, payload]);
             }
-            for (pattern, glob) in &patterns {
+            for (pattern, glob) in glob::candidates(&patterns, channel) {
                 if *kind == Kind::Channel && glob.matches(channel) {
                     write(&[
                         Kind::Pattern.message().as_bytes(),

@@ -1,12 +1,15 @@
 //! Redis's glob patterns.
 
-use std::borrow::Cow;
-use std::ops::RangeInclusive;
+use std::borrow::{Borrow, Cow};
+use std::collections::BTreeMap;
+use std::ops::{Bound, RangeInclusive};
 
 use crate::primitives::work::{Budget, ELEMENT, Exhausted};
 
 /// Length above which a `[...]` class is normalized: all 256 bytes, escaped, plus the brackets.
 const CLASS_MAX: usize = 2 * 256 + 2;
+/// The bytes that end the literal start of a pattern.
+const SPECIAL: &[u8] = b"*?[\\";
 
 /// A preprocessed pattern. The cost of a match is bounded by the length of the text, however long the pattern is.
 #[derive(Debug, Clone)]
@@ -43,7 +46,7 @@ impl<'a> Glob<'a> {
     fn of_normalized(pattern: Cow<'a, [u8]>) -> Self {
         let prefix_len = pattern
             .iter()
-            .take_while(|byte| !matches!(byte, b'*' | b'?' | b'[' | b'\\'))
+            .take_while(|byte| !SPECIAL.contains(byte))
             .count();
         Glob {
             pattern,
@@ -81,6 +84,41 @@ impl<'a> Glob<'a> {
         }
         longest
     }
+}
+
+/// Returns, in order, the entries of `patterns` whose literal start is a prefix of `text`. No other one can match it.
+///
+/// The search skips the other entries range by range, with at most five lookups for each byte of `text`.
+pub fn candidates<'a, K: Borrow<[u8]> + Ord, V>(
+    patterns: &'a BTreeMap<K, V>,
+    text: &'a [u8],
+) -> impl Iterator<Item = (&'a K, &'a V)> {
+    let mut rest = patterns.range::<[u8], _>(..);
+    std::iter::from_fn(move || {
+        loop {
+            let entry = rest.next()?;
+            let pattern: &[u8] = K::borrow(entry.0);
+            let pairs = pattern.iter().zip(text);
+            let shared = pairs
+                .take_while(|(a, b)| a == b && !SPECIAL.contains(a))
+                .count();
+            let Some(&other) = pattern.get(shared).filter(|byte| !SPECIAL.contains(byte)) else {
+                return Some(entry);
+            };
+            let start = next_candidate(text, shared, other)?;
+            rest = patterns.range::<[u8], _>((Bound::Included(start.as_slice()), Bound::Unbounded));
+        }
+    })
+}
+
+/// Returns the lowest possible candidate for `text` above the patterns that start with `text[..shared]` and `other`.
+fn next_candidate(text: &[u8], shared: usize, other: u8) -> Option<Vec<u8>> {
+    (0..=shared).rev().find_map(|at| {
+        let passed = if at == shared { other } else { text[at] };
+        let possible = SPECIAL.iter().chain(text.get(at));
+        let next = possible.filter(|byte| **byte > passed).min()?;
+        Some([&text[..at], &[*next]].concat())
+    })
 }
 
 /// Tests the names that one command lists, within the work limit.
@@ -212,7 +250,32 @@ fn write_class(class: &[u8], out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
-    use super::matches;
+    use std::collections::BTreeMap;
+
+    use super::{SPECIAL, candidates, matches};
+    use crate::Rng;
+
+    #[test]
+    fn candidates_are_the_patterns_whose_literal_start_fits() {
+        const LETTERS: &[u8] = b"\0*0?A[\\aa\xff";
+        let mut rng = Rng::new(3);
+        let mut word = || {
+            let length = rng.below(5);
+            Vec::from_iter((0..length).map(|_| LETTERS[rng.below(LETTERS.len())]))
+        };
+        for size in 0..1000 {
+            let patterns = BTreeMap::from_iter((0..size % 200).map(|_| (word(), ())));
+            let text = word();
+            let expected = patterns.keys().filter(|pattern| {
+                let literal = pattern.split(|byte| SPECIAL.contains(byte)).next();
+                text.starts_with(literal.unwrap_or_default())
+            });
+            let found = Vec::from_iter(candidates(&patterns, &text).map(|(pattern, _)| pattern));
+            assert_eq!(found, Vec::from_iter(expected), "{text:?}");
+            let mut matching = patterns.keys().filter(|pattern| matches(pattern, &text));
+            assert!(matching.all(|pattern| found.contains(&pattern)), "{text:?}");
+        }
+    }
 
     #[test]
     fn patterns_match_as_in_redis() {

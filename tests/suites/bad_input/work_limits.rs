@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use almandine_tests::process::TestNode;
+use almandine_tests::process::{TestNode, wait_until};
 use almandine_tests::resp::{Client, Value, info_field};
 use almandine_tests::sys;
 
@@ -152,6 +152,61 @@ fn ordinary_requests_run_at_any_size_in_linear_time() {
         }
     }
     panic!("too slow: {slow:?}");
+}
+
+/// At this size, quadratic growth takes minutes.
+const LONG_LIST: usize = 100_000;
+
+#[test]
+fn long_lists_of_streams_prefixes_and_rules_take_linear_time() {
+    let node = start();
+    let mut listener = node.client();
+    let prefixes = "CLIENT TRACKING ON BCAST<< PREFIX p^^:>>N";
+    assert!(!call(&mut listener, prefixes, LONG_LIST).is_error());
+    for template in [
+        prefixes,
+        "CONFIG SET notify-keyspace-events Kn$",
+        "XREAD BLOCK 1 STREAMS<< s^^>>N<< $>>N",
+        "ACL SETUSER user<< ~k^^:* &c^^:*>>N",
+    ] {
+        accepted(&node, template, LONG_LIST);
+    }
+    let mut subscriber = node.client();
+    assert!(!call(&mut subscriber, "SUBSCRIBE unrelated", 0).is_error());
+    accepted(&node, "MSET<< p^^: v>>N", LONG_LIST);
+}
+
+#[test]
+fn publish_skips_the_patterns_that_cannot_match() {
+    let node = start();
+    let mut subscriber = node.client();
+    assert!(!call(&mut subscriber, "PSUBSCRIBE<< user.^^.*>>N", 50_000).is_error());
+    accepted(&node, "CONFIG SET busy-reply-threshold 0", 0);
+    let script = "EVAL for\ti=1,50000\tdo\tredis.call('PUBLISH','user.'..i,1)end 0";
+    accepted(&node, script, 0);
+    let receivers = call(&mut node.client(), "PUBLISH user.777.login 1", 0);
+    assert_eq!(receivers, Value::Integer(1));
+}
+
+#[test]
+fn reader_of_many_streams_is_retried_once_for_a_write_to_all_of_them() {
+    const STREAMS: usize = 20_000;
+    let node = start();
+    let mut reader = node.client();
+    let read = expand("XREAD BLOCK 0 STREAMS<< s^^>>N<< 1>>N", STREAMS);
+    reader.timeout(REPLY_TIMEOUT);
+    reader
+        .send(&Vec::from_iter(read.split(' ')))
+        .expect("XREAD is sent");
+    let is_blocked = || info(&node, "blocked_clients") == 1.0;
+    assert!(wait_until(REPLY_TIMEOUT, is_blocked));
+    accepted(&node, "CONFIG SET busy-reply-threshold 0", 0);
+    let script = "EVAL for\ti=0,<<N>>1-1\tdo\tredis.call('XADD','s'..i,1,'f','v')end 0";
+    accepted(&node, script, STREAMS);
+    assert!(is_blocked());
+    accepted(&node, "XADD s777 2 f v", 0);
+    let streams = reader.receive().expect("a reply").elements();
+    assert_eq!(streams.map(|it| it.len()), Some(1));
 }
 
 #[test]

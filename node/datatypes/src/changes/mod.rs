@@ -261,36 +261,12 @@ impl Changes {
         }
         self.command_start = self.notifications.len();
         self.notifications.extend(later);
-        for key in keys.events.drain_created() {
-            self.notify_new(db, key);
+        let created = keys.events.drain_created();
+        if !created.is_empty() && self.classes.intersects(Class::NEW) {
+            let current = self.notifications.split_off(self.command_start);
+            self.notifications
+                .extend(notification::with_new_events(current, db, created));
         }
-    }
-
-    /// Queues a `new` event ahead of the current command's other events for `key`.
-    fn notify_new(&mut self, db: usize, key: Vec<u8>) {
-        if !self.classes.intersects(Class::NEW) {
-            return;
-        }
-        let current = &self.notifications[self.command_start..];
-        let first = current
-            .iter()
-            .position(|notification| notification.db == db && notification.key == key);
-        let at = match first {
-            // Insert before the preceding `rename_from` or `move_from` event of the source key.
-            Some(at) if matches!(current[at].event, "rename_to" | "move_to") => {
-                at.saturating_sub(1)
-            }
-            Some(at) => at,
-            None => current.len(),
-        };
-        let notification = Notification {
-            db,
-            event: "new",
-            key,
-            subkeys: Vec::new(),
-        };
-        self.notifications
-            .insert(self.command_start + at, notification);
     }
 
     #[inline]

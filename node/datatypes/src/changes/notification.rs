@@ -1,5 +1,7 @@
 //! The channels and messages of a keyspace notification.
 
+use std::collections::HashMap;
+
 use almandine_catalog::events::Class;
 
 /// A pending keyspace notification.
@@ -63,5 +65,69 @@ impl Notification {
             let channel = format!("__subkeyspaceevent@{db}__:{event}|");
             deliver(&[channel.as_bytes(), key].concat(), &subkeys);
         }
+    }
+}
+
+/// Adds a `new` event for each `created` key to the `events` of one command, ahead of the other events for that key.
+pub(super) fn with_new_events(
+    events: Vec<Notification>,
+    db: usize,
+    created: Vec<Vec<u8>>,
+) -> impl Iterator<Item = Notification> {
+    let mut positions: HashMap<&[u8], usize> = HashMap::new();
+    for (at, it) in events.iter().enumerate().filter(|(_, it)| it.db == db) {
+        // It also precedes the `rename_from` or `move_from` event of the source key.
+        let has_source = matches!(it.event, "rename_to" | "move_to");
+        positions
+            .entry(&it.key)
+            .or_insert(at.saturating_sub(usize::from(has_source)));
+    }
+    let mut all = Vec::from_iter(created.into_iter().map(|key| {
+        let at = positions
+            .get(key.as_slice())
+            .copied()
+            .unwrap_or(events.len());
+        (
+            at,
+            Notification {
+                db,
+                event: "new",
+                key,
+                subkeys: Vec::new(),
+            },
+        )
+    }));
+    all.extend(events.into_iter().enumerate());
+    // The sort is stable, so a `new` event stays ahead of the event whose position it has.
+    all.sort_by_key(|(at, _)| *at);
+    all.into_iter().map(|(_, notification)| notification)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_event_precedes_the_other_events_of_its_key() {
+        let events = [
+            (1, "set", "a"),
+            (0, "set", "a"),
+            (0, "expire", "a"),
+            (0, "rename_from", "a"),
+            (0, "rename_to", "b"),
+        ];
+        let events = events.map(|(db, event, key)| Notification {
+            db,
+            event,
+            key: key.into(),
+            subkeys: Vec::new(),
+        });
+        let created = ["silent", "b", "a"].map(Vec::from);
+        let all = with_new_events(events.into(), 0, created.into());
+        let all = Vec::from_iter(all.map(|it| format!("{} {}", it.event, it.key.escape_ascii())));
+        assert_eq!(
+            all.join(", "),
+            "set a, new a, set a, expire a, new b, rename_from a, rename_to b, new silent"
+        );
     }
 }

@@ -1,6 +1,6 @@
 //! Clients blocked in a command, served in FIFO order.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use almandine_catalog::{CommandId, OwnedRequest};
@@ -13,11 +13,16 @@ use crate::stats::{ExecutedCommand, Stats};
 /// Database index and key.
 type Key = (usize, Vec<u8>);
 
+/// A client's position in the queues of its keys. The default precedes all clients.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ticket(u64);
+
 /// The blocked clients of a command thread.
 #[derive(Debug, Default)]
 pub struct Blocked {
-    clients: HashMap<u64, Waiter>,
-    queues: HashMap<Key, VecDeque<u64>>,
+    clients: HashMap<u64, (Ticket, Waiter)>,
+    queues: HashMap<Key, BTreeMap<Ticket, u64>>,
+    last_ticket: Ticket,
     deadlines: BTreeSet<(i64, u64)>,
     /// Times at which commands are retried even if no key has changed.
     retries: BTreeSet<(i64, u64)>,
@@ -113,11 +118,12 @@ impl Blocked {
 
     /// Blocks a client, at the back of the queue for each of its keys.
     pub fn add(&mut self, client: u64, waiter: Waiter) {
+        self.last_ticket.0 += 1;
         for key in waiter.command.wait.keys() {
             self.queues
                 .entry((waiter.session.db, key.clone()))
                 .or_default()
-                .push_back(client);
+                .insert(self.last_ticket, client);
         }
         if let Deadline::At(deadline) = waiter.command.wait.deadline() {
             self.deadlines.insert((deadline, client));
@@ -128,16 +134,16 @@ impl Blocked {
         if waiter.command.wait.acknowledgements().is_some() {
             self.acknowledgements.insert(client);
         }
-        self.clients.insert(client, waiter);
+        self.clients.insert(client, (self.last_ticket, waiter));
     }
 
     /// Removes a client from all queues and timers.
     pub fn remove(&mut self, client: u64) -> Option<Waiter> {
-        let waiter = self.clients.remove(&client)?;
+        let (ticket, waiter) = self.clients.remove(&client)?;
         for key in waiter.command.wait.keys() {
             let key = (waiter.session.db, key.clone());
             if let Some(queue) = self.queues.get_mut(&key) {
-                queue.retain(|waiting| *waiting != client);
+                queue.remove(&ticket);
                 if queue.is_empty() {
                     self.queues.remove(&key);
                 }
@@ -153,18 +159,16 @@ impl Blocked {
         Some(waiter)
     }
 
-    /// Returns the clients blocked on `key`, oldest first.
-    pub fn queue(&self, db: usize, key: &[u8]) -> Vec<u64> {
-        self.queues
-            .get(&(db, key.to_vec()))
-            .map(|queue| queue.iter().copied().collect())
-            .unwrap_or_default()
+    /// Returns the oldest client behind `after` that is blocked on `key`.
+    pub fn next_in_queue(&self, key: &Key, after: Ticket) -> Option<(Ticket, u64)> {
+        let (ticket, client) = self.queues.get(key)?.range(Ticket(after.0 + 1)..).next()?;
+        Some((*ticket, *client))
     }
 
     /// Returns the clients blocked on keys or acknowledgements.
     pub fn cancellable_clients(&self) -> Vec<u64> {
         let clients = self.clients.iter();
-        let clients = clients.filter(|(_, waiter)| waiter.is_cancellable());
+        let clients = clients.filter(|(_, (_, waiter))| waiter.is_cancellable());
         clients.map(|(client, _)| *client).collect()
     }
 
@@ -179,11 +183,11 @@ impl Blocked {
     }
 
     pub fn get(&self, client: u64) -> Option<&Waiter> {
-        self.clients.get(&client)
+        self.clients.get(&client).map(|(_, waiter)| waiter)
     }
 
     pub fn get_mut(&mut self, client: u64) -> Option<&mut Waiter> {
-        self.clients.get_mut(&client)
+        self.clients.get_mut(&client).map(|(_, waiter)| waiter)
     }
 
     /// Returns the number of distinct keys that have blocked clients.
@@ -198,7 +202,7 @@ impl Blocked {
 
     /// Reschedules the retry of a client that is still blocked.
     pub fn set_retry(&mut self, client: u64, retry_ms: Option<i64>) {
-        let Some(waiter) = self.clients.get_mut(&client) else {
+        let Some((_, waiter)) = self.clients.get_mut(&client) else {
             return;
         };
         if let Some(before) = std::mem::replace(&mut waiter.retry_ms, retry_ms) {

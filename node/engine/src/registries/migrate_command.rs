@@ -1,12 +1,19 @@
 //! MIGRATE transfers in progress. Their keys cannot be modified until the target replies.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 /// Running migrations by ticket, a sequential ID.
 #[derive(Debug, Default)]
 pub struct MigratingKeys {
-    running: HashMap<u64, Migration>,
+    running: HashMap<u64, Running>,
     last_ticket: u64,
+}
+
+#[derive(Debug)]
+struct Running {
+    migration: Migration,
+    /// The migration's keys, in which each write looks up its keys.
+    held: HashSet<Vec<u8>>,
 }
 
 #[derive(Debug, Clone)]
@@ -29,23 +36,28 @@ impl MigratingKeys {
     /// Registers a migration and returns its ticket.
     pub fn start(&mut self, migration: Migration) -> u64 {
         self.last_ticket += 1;
-        self.running.insert(self.last_ticket, migration);
+        let held = migration.keys.iter().cloned().collect();
+        self.running
+            .insert(self.last_ticket, Running { migration, held });
         self.last_ticket
     }
 
     /// Returns the most recent migration and its ticket, if it is still running.
     pub fn latest(&self) -> Option<(u64, &Migration)> {
-        Some((self.last_ticket, self.running.get(&self.last_ticket)?))
+        Some((
+            self.last_ticket,
+            &self.running.get(&self.last_ticket)?.migration,
+        ))
     }
 
     /// Removes a migration that has finished or failed to start.
     pub fn finish(&mut self, ticket: u64) -> Option<Migration> {
-        self.running.remove(&ticket)
+        Some(self.running.remove(&ticket)?.migration)
     }
 
     /// Returns whether `key` is being migrated.
     pub fn is_migrating(&self, db: usize, key: &[u8]) -> bool {
         let mut running = self.running.values();
-        running.any(|migration| migration.db == db && migration.keys.iter().any(|held| held == key))
+        running.any(|it| it.migration.db == db && it.held.contains(key))
     }
 }

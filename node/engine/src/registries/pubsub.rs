@@ -6,7 +6,7 @@ use std::sync::Arc;
 use almandine_acl::User;
 use almandine_catalog::channels::Kind;
 use almandine_protocol::{Reply, Version};
-use almandine_storage::primitives::glob::Glob;
+use almandine_storage::primitives::glob::{self, Glob};
 
 use super::ENTRY_MEMORY;
 use crate::clients::{Client, Payload};
@@ -168,9 +168,7 @@ impl Subscriptions {
                     .as_ref()
                     .is_some_and(|glob| glob.matches(channel))
             };
-            for (pattern, listeners) in self
-                .patterns
-                .iter()
+            for (pattern, listeners) in glob::candidates(&self.patterns, channel)
                 .filter(|(_, listeners)| matches(listeners))
             {
                 receivers += Self::deliver(&listeners.clients, deliver, &mut |reply| {

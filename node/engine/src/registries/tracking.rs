@@ -32,8 +32,8 @@ pub struct Tracking {
     /// The key most recently evicted from the table; eviction resumes after it.
     last_evicted: Vec<u8>,
     prefixes: BTreeMap<Vec<u8>, Broadcast>,
-    /// Whether BCAST invalidations are pending.
-    has_pending_broadcasts: bool,
+    /// The prefixes with pending BCAST invalidations.
+    pending_prefixes: BTreeSet<Vec<u8>>,
 }
 
 /// A client that tracks keys.
@@ -145,7 +145,25 @@ impl Tracking {
 
     /// Whether a change to `key` concerns any client.
     pub fn tracks(&self, key: &[u8]) -> bool {
-        self.readers.contains_key(key) || self.prefixes.keys().any(|prefix| key.starts_with(prefix))
+        self.readers.contains_key(key) || self.prefixes_of(key).next().is_some()
+    }
+
+    /// Returns the BCAST prefixes that `key` starts with, longest first.
+    fn prefixes_of<'k>(&self, key: &'k [u8]) -> impl Iterator<Item = &'k [u8]> {
+        let mut longest = Some(key);
+        std::iter::from_fn(move || {
+            loop {
+                let up_to = (Bound::Unbounded, Bound::Included(longest?));
+                let (below, _) = self.prefixes.range::<[u8], _>(up_to).next_back()?;
+                let shared = below.iter().zip(key).take_while(|(a, b)| a == b).count();
+                if shared == below.len() {
+                    longest = shared.checked_sub(1).map(|length| &key[..length]);
+                    return Some(&key[..shared]);
+                }
+                // A longer prefix of the key would lie between `below` and the bound.
+                longest = Some(&key[..shared]);
+            }
+        })
     }
 
     /// Invalidates a key that was modified or deleted. `writer` is the client that requested the change, if any.
@@ -156,10 +174,12 @@ impl Tracking {
         clients: &Clients,
         outgoing: &mut Outgoing,
     ) {
-        for (prefix, broadcast) in &mut self.prefixes {
-            if key.starts_with(prefix) {
+        for prefix in Vec::from_iter(self.prefixes_of(key)) {
+            if let Some(broadcast) = self.prefixes.get_mut(prefix) {
+                if broadcast.keys.is_empty() {
+                    self.pending_prefixes.insert(prefix.to_vec());
+                }
                 broadcast.keys.insert((key.to_vec(), db), writer);
-                self.has_pending_broadcasts = true;
             }
         }
         self.invalidate(key, writer, clients, outgoing);
@@ -218,11 +238,14 @@ impl Tracking {
 
     /// Sends pending BCAST invalidations at the end of a batch. Each client gets only the keys that its user may read.
     pub fn broadcast(&mut self, accounts: &Accounts, clients: &Clients, outgoing: &mut Outgoing) {
-        if !mem::take(&mut self.has_pending_broadcasts) {
+        if self.pending_prefixes.is_empty() {
             return;
         }
         let acl = accounts.acl();
-        for broadcast in self.prefixes.values_mut() {
+        for prefix in mem::take(&mut self.pending_prefixes) {
+            let Some(broadcast) = self.prefixes.get_mut(&prefix) else {
+                continue;
+            };
             let keys = mem::take(&mut broadcast.keys);
             for listener in &broadcast.listeners {
                 let Some(tracker) = self.trackers.get_mut(listener) else {
@@ -321,6 +344,34 @@ pub(crate) fn start_invalidation(reply: &mut Reply<'_>) {
             reply.push(3);
             reply.bulk(b"message");
             reply.bulk(CHANNEL);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use almandine_storage::Rng;
+
+    use super::*;
+
+    #[test]
+    fn search_finds_every_prefix_of_a_key() {
+        let mut rng = Rng::new(1);
+        let mut word = || {
+            let length = rng.below(6);
+            Vec::from_iter((0..length).map(|_| b"abc"[rng.below(3)]))
+        };
+        for size in 0..1000 {
+            let tracking = Tracking {
+                prefixes: (0..size % 50)
+                    .map(|_| (word(), Broadcast::default()))
+                    .collect(),
+                ..Tracking::default()
+            };
+            let key = word();
+            let all = tracking.prefixes.keys().rev().map(Vec::as_slice);
+            let expected = Vec::from_iter(all.filter(|prefix| key.starts_with(prefix)));
+            assert_eq!(Vec::from_iter(tracking.prefixes_of(&key)), expected);
         }
     }
 }

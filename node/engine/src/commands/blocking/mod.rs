@@ -7,6 +7,8 @@ pub(super) mod sorted_set_move;
 pub(super) mod sorted_set_pop;
 pub(super) mod stream_read;
 
+use std::collections::HashSet;
+
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::number::{self, LongDouble};
 use almandine_storage::Kind;
@@ -55,15 +57,20 @@ pub(super) fn wait_for<'a>(
     deadline: Deadline,
     in_exec: NullReply,
 ) -> CommandResult {
-    let mut keys: Vec<Vec<u8>> = keys.map(<[u8]>::to_vec).collect();
-    let mut seen = std::collections::HashSet::new();
-    keys.retain(|key| seen.insert(key.clone()));
     call.wait(Wait::Keys {
-        keys,
+        keys: distinct(keys),
         kind,
         deadline,
         in_exec,
     })
+}
+
+/// Copies the keys in order, without repetitions.
+fn distinct<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Vec<Vec<u8>> {
+    let mut seen = HashSet::new();
+    keys.filter(|key| seen.insert(*key))
+        .map(<[u8]>::to_vec)
+        .collect()
 }
 
 /// Parses `numkeys key [key ...]` at argument `at`. Returns the number of keys and the index after the last one.

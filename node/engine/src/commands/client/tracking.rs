@@ -132,15 +132,44 @@ impl Modes<'_> {
                 "'. Prefixes for a single client must not overlap.",
             ))
         };
-        for (i, one) in self.prefixes.iter().enumerate() {
-            for existing in tracker.iter().flat_map(|tracker| &tracker.prefixes) {
-                overlap(one, existing, "an existing")?;
-            }
-            for other in &self.prefixes[i + 1..] {
-                overlap(one, other, "another provided")?;
-            }
+        let existing = tracker
+            .into_iter()
+            .flat_map(|it| &it.prefixes)
+            .map(Vec::as_slice);
+        let Some(first) = self.first_overlapping(existing.clone()) else {
+            return Ok(());
+        };
+        let one = self.prefixes[first];
+        for other in existing {
+            overlap(one, other, "an existing")?;
+        }
+        for other in &self.prefixes[first + 1..] {
+            overlap(one, other, "another provided")?;
         }
         Ok(())
+    }
+
+    /// Returns the index of the first provided prefix that overlaps with another one, provided or existing.
+    fn first_overlapping<'e>(&self, existing: impl Iterator<Item = &'e [u8]>) -> Option<usize> {
+        let provided = self.prefixes.iter().enumerate();
+        let mut all = Vec::from_iter(provided.map(|(at, prefix)| (*prefix, Some(at))));
+        for prefix in existing {
+            all.push((prefix, None));
+        }
+        // In this order, each prefix is followed by those that start with it.
+        all.sort();
+        let (mut rest, mut overlapping) = (all.as_slice(), Vec::new());
+        while let Some((shortest, _)) = rest.first() {
+            let count = rest
+                .iter()
+                .take_while(|(it, _)| it.starts_with(shortest))
+                .count();
+            if count > 1 {
+                overlapping.extend(rest[..count].iter().filter_map(|(_, at)| *at));
+            }
+            rest = &rest[count..];
+        }
+        overlapping.into_iter().min()
     }
 
     /// Returns the session's new tracking state. A pending CLIENT CACHING is kept if the mode is unchanged.

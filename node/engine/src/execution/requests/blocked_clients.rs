@@ -1,11 +1,12 @@
 //! Blocks clients, and serves them when their keys are ready or their timeout expires.
 
+use std::collections::HashSet;
+
 use almandine_acl::Context;
 use almandine_catalog::CommandError;
 use almandine_datatypes::time_series;
 use almandine_datatypes::work::check_overflow;
 use almandine_protocol::Reply;
-use almandine_storage::Kind;
 use almandine_storage::keyspace::tier::Reads;
 
 use super::audit::{self, Stage};
@@ -22,7 +23,7 @@ use crate::execution::cluster::slot_transfer::SlotTransfers;
 use crate::execution::snapshot::postpone;
 use crate::execution::{Caller, Core};
 use crate::node::effects::{Effect, PersistenceRequest};
-use crate::registries::blocking::{BlockedCommand, Waiter};
+use crate::registries::blocking::{BlockedCommand, Ticket, Waiter};
 use crate::registries::wait::{Acknowledgements, Fsync, Wait};
 
 impl Core {
@@ -140,26 +141,54 @@ impl<'a> BlockedClients<'a> {
     /// Serves the clients blocked on the `ready` keys in FIFO order. Serving one client may make further keys ready.
     pub(in crate::execution) fn serve_blocked(&mut self, mut ready: Vec<(usize, Vec<u8>)>) {
         while !ready.is_empty() {
-            for (db, key) in ready {
-                for client in self.core.registries.blocked.queue(db, &key) {
-                    let kind = self.core.keyspace.dbs[db].kind(&key);
-                    if kind.is_none()
-                        && !self.core.keyspace.dbs[db].waiters.has_delete_waiters(&key)
-                    {
-                        break;
-                    }
-                    if self.must_postpone(client) {
-                        postpone(self.core, db, &key);
-                        break;
-                    }
-                    self.serve_one(client, kind);
-                }
+            let mut idle_readers = HashSet::new();
+            for key in &ready {
+                self.serve_queue(key, &mut idle_readers);
             }
             // A ready key may have expired, as after SWAPDB. No command follows that would journal its removal.
             self.core.record_expired();
             self.core.notify_changes();
             ready = self.core.keyspace.ready_keys();
         }
+    }
+
+    /// Serves the clients blocked on one key.
+    ///
+    /// `idle_readers` have found nothing in any of their streams since the keys became ready. No blocked command adds
+    /// an entry, so a retry for each further key would only read all of those streams again.
+    fn serve_queue(&mut self, queue: &(usize, Vec<u8>), idle_readers: &mut HashSet<u64>) {
+        let (db, key) = (queue.0, queue.1.as_slice());
+        let mut after = Ticket::default();
+        while let Some((ticket, client)) = self.core.registries.blocked.next_in_queue(queue, after)
+        {
+            after = ticket;
+            if idle_readers.contains(&client) {
+                continue;
+            }
+            let kind = self.core.keyspace.dbs[db].kind(key);
+            if kind.is_none() && !self.core.keyspace.dbs[db].waiters.has_delete_waiters(key) {
+                break;
+            }
+            if self.must_postpone(client) {
+                postpone(self.core, db, key);
+                break;
+            }
+            if self
+                .wait_of(client)
+                .is_some_and(|wait| wait.should_retry(kind))
+            {
+                self.retry_blocked(client);
+                if let Some(Wait::Entries(keys, ..)) = self.wait_of(client)
+                    && keys.len() > 1
+                {
+                    idle_readers.insert(client);
+                }
+            }
+        }
+    }
+
+    fn wait_of(&self, client: u64) -> Option<&Wait> {
+        Some(&self.core.registries.blocked.get(client)?.command.wait)
     }
 
     /// Like [`BlockedClients::serve_blocked_after_command`], for keys that became ready outside a client's batch.
@@ -182,14 +211,6 @@ impl<'a> BlockedClients<'a> {
         let (id, request) = (waiter.command.id, waiter.command.request.clone());
         let session = waiter.session.clone();
         must_wait_for_keys(self.core, table::entry(id), request.args(), &session)
-    }
-
-    /// Retries a blocked client's command if it waits for a value of `kind`. `None` means that the key was deleted.
-    fn serve_one(&mut self, client: u64, kind: Option<Kind>) {
-        let waiter = self.core.registries.blocked.get(client);
-        if waiter.is_some_and(|waiter| waiter.command.wait.should_retry(kind)) {
-            self.retry_blocked(client);
-        }
     }
 
     /// Runs the command of a blocked client again.

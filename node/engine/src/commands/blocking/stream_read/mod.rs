@@ -16,6 +16,7 @@ use almandine_storage::Stream;
 use almandine_storage::types::stream::{ConsumerId, Id, Pending};
 
 use self::query::{Query, Syntax};
+use super::distinct;
 use crate::commands::{Call, Command, CommandResult, NodeCall, Run};
 use crate::registries::wait::{StreamWait, Wait};
 
@@ -173,12 +174,7 @@ fn wait(call: &mut NodeCall<'_>, query: Query<'_>, stream_wait: StreamWait) -> C
         call.reply.null_array();
         return Ok(());
     };
-    let mut keys: Vec<Vec<u8>> = Vec::with_capacity(query.streams);
-    for (key, _) in query.keys_and_ids(call.args) {
-        if !keys.iter().any(|known| known == key) {
-            keys.push(key.to_vec());
-        }
-    }
+    let keys = distinct(query.keys_and_ids(call.args).map(|(key, _)| key));
     call.wait(Wait::Entries(keys, stream_wait, deadline))
 }
 
@@ -212,18 +208,7 @@ fn xreadgroup(call: &mut NodeCall<'_>) -> CommandResult {
     let keys = query.keys_and_ids(args).map(|(key, _)| key);
     work::check_sources(&call.keys(), keys, work::traversal_steps)?;
     if call.params.has_tier() {
-        for ((key, _), position) in query.keys_and_ids(args).zip(&positions) {
-            parts::load_for_consumer(
-                &mut call.keys(),
-                GroupConsumer {
-                    key,
-                    group,
-                    consumer,
-                },
-                *position,
-                query,
-            )?;
-        }
+        parts::load_for_group(&mut call.keys(), (group, consumer), &positions, query)?;
     }
     let mut builder = ReplyBuilder::new(query, &mut call.reply);
     for ((key, _), position) in query.keys_and_ids(args).zip(positions) {

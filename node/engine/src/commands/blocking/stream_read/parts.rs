@@ -1,5 +1,7 @@
 //! Loads the entries that XREAD and XREADGROUP will deliver from a stream that is partly in the tier.
 
+use std::collections::HashMap;
+
 use almandine_datatypes::stream::propagation::GroupConsumer;
 use almandine_datatypes::stream::seen_ms;
 use almandine_storage::keyspace::tier::{PartError, PartReads};
@@ -35,20 +37,41 @@ pub(super) fn load_new(
     )
 }
 
-pub(super) fn load_for_consumer(
+pub(super) fn load_for_group(
+    call: &mut Call<'_>,
+    (group, consumer): (&[u8], &[u8]),
+    positions: &[ReadPosition],
+    query: Query<'_>,
+) -> CommandResult {
+    let args = call.args;
+    let mut reads: HashMap<&[u8], usize> = HashMap::new();
+    for (key, _) in query.keys_and_ids(args) {
+        if call.keys.view(key).is_some_and(ValueRef::has_parts) {
+            *reads.entry(key).or_default() += 1;
+        }
+    }
+    for ((key, _), position) in query.keys_and_ids(args).zip(positions) {
+        if let Some(&reads) = reads.get(key) {
+            let reader = GroupConsumer {
+                key,
+                group,
+                consumer,
+            };
+            load_for_consumer(call, reader, *position, query, reads)?;
+        }
+    }
+    Ok(())
+}
+
+/// `reads` is the number of times that the request names the stream.
+fn load_for_consumer(
     call: &mut Call<'_>,
     reader: GroupConsumer<'_>,
     position: ReadPosition,
     query: Query<'_>,
+    reads: usize,
 ) -> CommandResult {
-    if !call.keys.view(reader.key).is_some_and(ValueRef::has_parts) {
-        return Ok(());
-    }
     let now_ms = seen_ms(call);
-    let reads = query
-        .keys_and_ids(call.args)
-        .filter(|(key, _)| *key == reader.key)
-        .count();
     let count = entries_max(query, reads);
     let Some(stream) = call.keys.get_mut::<Stream>(reader.key)? else {
         return Ok(());

@@ -9,7 +9,7 @@ use std::{env, fs, io};
 use almandine_acl::AclSnapshot;
 use almandine_catalog::params::Params;
 use almandine_engine::commands::table;
-use almandine_engine::execution::loader;
+use almandine_engine::execution::loader::{self, LoadError};
 use almandine_engine::node::Node;
 use almandine_engine::report::fields::human;
 use almandine_node::actors::config::membership::Membership;
@@ -192,6 +192,23 @@ fn params_for(kind: Kind, path: &Path) -> Result<Params, String> {
     Ok(params)
 }
 
+/// Offers no repair while a member trusts its AOF: it would serve the truncated file, and rewind its replicas to that.
+fn describe(error: &LoadError) -> String {
+    let is_trusted = |file: &&Path| {
+        let neighbours = entries(disk::parent(file)).unwrap_or_default();
+        (neighbours.iter()).any(|it| it.extension() == Some("synced".as_ref()))
+    };
+    match (error.damaged_file().filter(is_trusted), error.source()) {
+        (Some(file), _) => format!(
+            "{} is damaged. Start this member with its files unchanged: it resyncs from a complete copy in its shard, and \
+             logs how to repair the file if there is none",
+            file.display()
+        ),
+        (None, Some(cause)) => format!("{error}: {cause}"),
+        (None, None) => error.to_string(),
+    }
+}
+
 /// Loads the dataset of `node` and describes its size.
 pub(super) fn load(subject: &Path, node: Node) -> Result<String, String> {
     // The node itself may be running and using its tier.
@@ -199,10 +216,7 @@ pub(super) fn load(subject: &Path, node: Node) -> Result<String, String> {
     let dir = Path::new(&params.tier_dir).join(format!("almandine-check-{}", std::process::id()));
     let _scratch = params.has_tier().then(|| Scratch(dir.clone()));
     let node = node.with_tier(crate::startup::create_tier(&params, &dir)?);
-    let checked = loader::check(&Arc::new(node)).map_err(|error| match error.source() {
-        Some(cause) => format!("{error}: {cause}"),
-        None => error.to_string(),
-    })?;
+    let checked = loader::check(&Arc::new(node)).map_err(|error| describe(&error))?;
     if let bytes @ 1.. = checked.torn_bytes {
         let warning = format!(
             "the AOF ends with an incomplete command ({bytes} bytes), which startup would remove"

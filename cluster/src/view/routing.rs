@@ -230,6 +230,12 @@ impl Routing {
         matches!(self.local_role, LocalRole::Primary(_))
     }
 
+    /// Returns whether this node has no slots, but is listed for some because it has taken the address of their primary.
+    #[inline]
+    pub fn stands_in_for_primary(&self) -> bool {
+        self.local_role == LocalRole::None && self.shards.iter().any(|it| it.is_displaced)
+    }
+
     /// Returns whether the slot is migrating or importing, so that routing depends on which keys exist locally.
     pub fn is_migrating_or_importing(&self, slot: Slot) -> bool {
         self.migrating.contains_key(&slot) || self.importing.contains(slot)

@@ -425,7 +425,7 @@ fn absence_remedy(facts: &Facts, index: usize) -> &'static str {
     } else if has_running_replica && !facts.lacks_quorum() && !is_durable {
         "Start it now: in async mode, a replica with older data or none may take over after cluster-return-timeout. To promote one sooner, run `almandine failover`, which shows what may be lost."
     } else {
-        "Start it. If no replica takes over, run `almandine failover`, which shows what may be lost."
+        "Start it, with the directory that it had. If no replica takes over, run `almandine failover`, which shows what may be lost."
     }
 }
 

@@ -166,3 +166,22 @@ fn kept_keys_are_quarantined_although_the_target_restarts() {
         it.logs().contains("Quarantined keys")
     });
 }
+
+#[test]
+fn an_empty_node_at_the_address_of_a_primary_does_not_answer_for_its_keys() {
+    let plan = Plan::new().own_defaults();
+    let mut cluster = plan
+        .args(&["--cluster-primaries", "3", "--cluster-replicas", "0"])
+        .start_seeded(3);
+    cluster.wait_until_ok();
+    cluster.wait("three voters", |it| {
+        (0..3).all(|node| it.raft_status(node).is_some_and(|raft| raft.voters == 3))
+    });
+    cluster.kill(2);
+    cluster.erase(2).expect("the files are removed");
+    cluster.start_with_seeds(2);
+    cluster.wait("the refusal", |it| {
+        let reply = it.call(2, "SCAN 0").text();
+        reply.is_some_and(|text| text.contains("has the address of a primary"))
+    });
+}

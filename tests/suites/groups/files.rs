@@ -4,7 +4,7 @@ use std::fs;
 
 use almandine_storage::Rng;
 use almandine_tests::cluster::{Cluster, ClusterMode, Plan};
-use almandine_tests::process::wait_until;
+use almandine_tests::process::{Tool, wait_until};
 use almandine_tests::resp::{Value, info_field};
 use almandine_tests::sys::{self, Tmpfs};
 
@@ -262,10 +262,18 @@ fn the_damaged_primary_of_a_pair_gives_way_once_its_replica_has_caught_up() {
     let (mut pair, primary) = primary_alone();
     pair.restart(1 - primary).expect("the node starts");
     pair.wait("the removal of the record", |it| {
-        !it.dir(primary).path(SOLO_RECORD).exists()
+        let exists = |name| it.dir(primary).path(name).exists();
+        !exists(SOLO_RECORD) && exists("appendonlydir/appendonly.aof.synced")
     });
     pair.kill(primary);
     change_balance(&pair, primary);
+    let check = Tool::almandine().args(["check"]);
+    let checked = check.args([pair.dir(primary).path("")]).run(b"");
+    let advice = format!("{checked:?}");
+    assert!(
+        advice.contains("with its files unchanged") && !advice.contains("truncate"),
+        "{advice}"
+    );
     pair.restart(primary).expect("the node starts");
     pair.wait_for_reply(1 - primary, "INCR balance", &Value::Integer(1001));
 }

@@ -4,7 +4,7 @@ use almandine_tests::cluster::Cluster;
 use almandine_tests::process::{TestNode, wait_until};
 use almandine_tests::resp::Value;
 
-use crate::groups::fixture::{TIMEOUT, group, nodes, wait_for_link, with_witness};
+use crate::groups::fixture::{TIMEOUT, group, wait_for_link, with_witness};
 
 const READS: [&str; 7] = [
     "GET first",
@@ -50,12 +50,19 @@ fn a_witness_and_a_replica_before_its_first_sync_refuse_reads() {
 }
 
 #[test]
-fn a_new_replica_does_not_serve_the_keys_that_it_has_brought() {
-    let mut group = nodes(2, &["--masterauth", "wrong"]);
+fn a_replica_does_not_serve_keys_that_come_from_elsewhere() {
+    let mut group = with_witness(&[], &["--masterauth", "wrong"]);
     group.allow_warning("check masterauth");
-    group.wait_for_reply(0, "SET first 1", &Value::ok());
-    group.wait_for_reply(1, "SET first other", &Value::ok());
-    group.call_ok(1, &format!("REPLICAOF 127.0.0.1 {}", group.port(0)));
+    let other = TestNode::start();
+    for line in ["SET first other", "SAVE"] {
+        assert_eq!(other.client().line(line).expect("a reply"), Value::ok());
+    }
+    group.kill(1);
+    let snapshot = other.dir().join("dump.rdb");
+    std::fs::copy(snapshot, group.dir(1).path("dump.rdb")).expect("a copy");
+    group.restart(1).expect("the node starts");
+    let keyspace = group.call(1, "INFO keyspace").text().expect("a text");
+    assert!(keyspace.contains("keys=1"), "{keyspace}");
     group.wait("the refusal", |it| {
         let reply = it.call(1, "GET first").text();
         reply.is_some_and(|text| text.contains("no copy of its primary's data"))

@@ -52,20 +52,12 @@ fn choose_copy(id: ShardId, after_cycle: u64, own: Position, cx: &Context<'_>) -
         return Choice::Wait;
     };
     let is_durable = shard.ack_mode == AckMode::Durable;
-    let mut reports = Vec::new();
-    for node in cx.local.replicas(id) {
-        let is_absent = cx.fresh_report(node).is_none();
-        if is_absent && !is_awaited(node, shard, cx) {
-            continue;
-        }
-        let reported = cx.detector.data_in_pong_after(node, after_cycle);
-        match reported.flatten() {
-            Some(theirs) if theirs.priority != Priority::Unverified => {
-                reports.push((node, theirs));
-            }
-            _ => return Choice::Wait,
-        }
-    }
+    let (present, absent): (Vec<_>, Vec<_>) =
+        (cx.local.replicas(id)).partition(|&node| cx.fresh_report(node).is_some());
+    let Some(reports) = verified_reports(present, after_cycle, cx) else {
+        return Choice::Wait;
+    };
+    let awaits_absent = absent.iter().any(|&node| is_awaited(node, shard, cx));
     let may_serve =
         |&&(node, data): &&(NodeId, DataState)| data.is_promotable() && shard.may_promote(node);
     let rank =
@@ -84,13 +76,21 @@ fn choose_copy(id: ShardId, after_cycle: u64, own: Position, cx: &Context<'_>) -
         let is_behind = data.position.epoch <= best.epoch && data.position.offset < best.offset;
         data.is_complete && (is_set_current || !is_behind)
     });
-    if let Some(&(node, data)) = complete.clone().filter(may_serve).max_by_key(rank) {
+    // An absent member has no acknowledged write that an in-sync one lacks. If it votes, no quorum can fence this primary.
+    if (is_set_current || !awaits_absent)
+        && let Some(&(node, data)) = complete.clone().filter(may_serve).max_by_key(rank)
+    {
         return Choice::YieldTo(node, data);
     }
+    if awaits_absent {
+        return Choice::Wait;
+    }
     // The writes that a replica outside the in-sync set lacks were only in memory, so they exist nowhere any more.
-    let survivors = complete
-        .clone()
-        .filter(|(_, data)| data.is_promotable() && data.position >= best);
+    // This node's own files are from before its last run, whichever epoch it has recorded since.
+    let survivors = complete.clone().filter(|(_, data)| {
+        let is_ahead = newest.is_none() && data.position.offset >= own.offset;
+        data.is_promotable() && (is_ahead || data.position >= best)
+    });
     if is_durable
         && cx.local.health().is_diskless
         && let Some(&(node, _)) = survivors.max_by_key(rank)
@@ -126,4 +126,17 @@ fn choose_copy(id: ShardId, after_cycle: u64, own: Position, cx: &Context<'_>) -
         Some(&(node, data)) if shard.may_promote(node) => Choice::YieldTo(node, data),
         Some(&(node, _)) => Choice::Admit(node),
     }
+}
+
+/// Returns what each of `nodes` has reported after the ping cycle, once all have compared their offsets.
+fn verified_reports(
+    nodes: Vec<NodeId>,
+    after_cycle: u64,
+    cx: &Context<'_>,
+) -> Option<Vec<(NodeId, DataState)>> {
+    let report = |node| {
+        let data = cx.detector.data_in_pong_after(node, after_cycle)??;
+        (data.priority != Priority::Unverified).then_some((node, data))
+    };
+    nodes.into_iter().map(report).collect()
 }

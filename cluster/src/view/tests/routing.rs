@@ -267,4 +267,5 @@ fn a_node_at_the_address_of_a_lost_primary_does_not_redirect_to_itself() {
     let reply = |key| route(&routing, &[Slot::of(key)], READ, PRESENT);
     assert_eq!(reply(KEY_ON_C), "Down(Cluster)");
     assert!(reply(KEY_ON_A).starts_with("MOVED"));
+    assert!(routing.stands_in_for_primary() && !routing_of(&topology, C).stands_in_for_primary());
 }

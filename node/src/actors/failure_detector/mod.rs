@@ -98,7 +98,12 @@ impl FailureDetectorActor {
 
     fn handle_event(&mut self, input: impl Into<DetectorInput>) {
         let (now, data) = (inputs::now(&self.node), inputs::NodeData(&self.node));
-        for effect in self.driver.handle(now, &data, input.into()) {
+        let had_foreign_data = self.driver.has_foreign_data();
+        let effects = self.driver.handle(now, &data, input.into());
+        if self.driver.has_foreign_data() != had_foreign_data {
+            self.observe(|status| status.has_foreign_data = !had_foreign_data);
+        }
+        for effect in effects {
             self.carry_out(effect);
         }
     }
@@ -253,9 +258,6 @@ impl FailureDetectorActor {
         let old = cluster.detector.get();
         if current != (old.has_quorum, old.availability, old.switchover_state) {
             self.observe(|new| (new.has_quorum, new.availability, new.switchover_state) = current);
-        }
-        if old.has_foreign_data != self.driver.has_foreign_data() {
-            self.observe(|new| new.has_foreign_data = self.driver.has_foreign_data());
         }
         if old.has_quorum != has_quorum {
             self.config

@@ -113,6 +113,19 @@ fn a_replica_whose_admission_is_uncommitted_counts_as_left_behind() {
 }
 
 #[test]
+fn a_primary_without_its_data_yields_to_an_in_sync_replica_while_another_is_down() {
+    let mut fixture = settled(3, 0);
+    fixture.restart(defaults());
+    fixture.is_linked[2] = false;
+    fixture.handle(Event::Observed(SYNCED));
+    fixture.finish_loading(false);
+    fixture.publish();
+    fixture.run(3000);
+    fixture.commit();
+    assert_eq!(fixture.topology.shards()[&shard(0)].primary, node(1));
+}
+
+#[test]
 fn a_primary_with_incomplete_data_does_not_yield_to_a_replica_that_it_has_left_behind() {
     for has_continued_alone in [false, true] {
         let mut fixture = settled(2, 0);

@@ -13,6 +13,10 @@ const WITNESS: CommandError = CommandError::new(
 const NO_COPY: CommandError =
     CommandError::new("MASTERDOWN This replica has no copy of its primary's data yet.")
         .because(Cause::MasterDown);
+const WRONG_NODE: CommandError = CommandError::new(
+    "CLUSTERDOWN This node has the address of a primary, but not its data. Start it with that primary's directory, or run \
+     `almandine failover` on a replica.",
+);
 
 /// Why a node has no dataset to read from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,6 +24,8 @@ pub(in crate::execution) enum MissingData {
     Witness,
     /// A replica has not synced and has no keys of its shard, or has dropped its keys for a full resync that did not complete.
     NoCopy,
+    /// A node without slots has the address of a primary, so clients that scan the cluster take it for that one.
+    WrongNode,
 }
 
 impl MissingData {
@@ -28,6 +34,10 @@ impl MissingData {
         if core.params.witness {
             return Some(MissingData::Witness);
         }
+        let view = core.cluster.cluster_mode_view();
+        if view.is_some_and(|it| it.routing.stands_in_for_primary()) {
+            return Some(MissingData::WrongNode);
+        }
         (core.role.is_link_down() && lacks_copy(core)).then_some(MissingData::NoCopy)
     }
 
@@ -35,6 +45,7 @@ impl MissingData {
         match self {
             MissingData::Witness => WITNESS,
             MissingData::NoCopy => NO_COPY,
+            MissingData::WrongNode => WRONG_NODE,
         }
     }
 }

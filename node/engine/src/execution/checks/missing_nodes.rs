@@ -52,7 +52,12 @@ fn missing_nodes(cause: Cause, view: &ClusterView, detector: &DetectorStatus) ->
             needed.extend(view.voters.voters.iter().filter(|_| !detector.has_quorum));
         }
     }
-    let verdict = |node: &NodeId| Some(detector.peers.get(node)?.verdict);
-    needed.retain(|node| verdict(node).is_some_and(|it| it != Verdict::Reachable));
+    needed.retain(|node| {
+        // A primary that is loading, or has damaged files, is missing too.
+        (detector.peers.get(node)).is_some_and(|peer| {
+            peer.verdict != Verdict::Reachable
+                || (peer.lacks_data && view.topology.is_primary(*node))
+        })
+    });
     needed
 }

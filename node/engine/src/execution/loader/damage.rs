@@ -23,14 +23,13 @@ impl Loader {
         let open = || io::Result::Ok(RealDisk.read(path)?.take(limit));
         let (scan, mut verdict) = Scan::of(open).map_err(io_error)?;
         let mut offset = scan.verified_len();
-        if verdict == Verdict::Damaged && offset < preamble {
+        let is_first_write_faulty = offset < preamble && scan.plain_len() > preamble;
+        if matches!(verdict, Verdict::Damaged | Verdict::Unverified) && is_first_write_faulty {
             // The preamble was fsynced on its own, so an unwritten first sector is blank only after it.
             let blanked = || {
                 let mut file = open()?;
                 io::copy(&mut (&mut file).take(preamble), &mut io::sink())?;
-                Ok(io::repeat(0)
-                    .take(preamble.min(scan.plain_len()))
-                    .chain(file))
+                Ok(io::repeat(0).take(preamble).chain(file))
             };
             if Scan::of(blanked).map_err(io_error)?.1 == Verdict::Holes {
                 verdict = Verdict::Holes;

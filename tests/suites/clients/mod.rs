@@ -27,3 +27,4 @@ mod sentinel;
 mod threads;
 mod tools;
 mod transports;
+mod turns;

@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
+use std::time::Instant;
 
 use almandine_tests::process::{Proxy, Server, ServerBuilder, ServerProcess, TestNode, wait_until};
 use almandine_tests::resp::{Client, Value};
@@ -71,6 +72,23 @@ fn wait_counts_acknowledging_replicas() {
         client.line("WAIT 2 30000").expect("a number").integer(),
         Some(2)
     );
+}
+
+#[test]
+fn a_pipelined_waitaof_does_not_wait_for_the_periodic_acknowledgement() {
+    let args = ["--appendonly", "yes", "--appendfsync", "always"];
+    let (mut primary, replica) = (TestNode::start_with(&args), TestNode::start_with(&args));
+    primary.allow_lost_links();
+    replicate_from(&replica, primary.address());
+    wait_for_link(&replica);
+    let (mut client, started) = (primary.client(), Instant::now());
+    let requests = [vec!["INCR", "k"], vec!["WAITAOF", "1", "1", "0"]];
+    // At one acknowledgement a second, these would take five minutes.
+    for round in 0..300 {
+        let replies = client.pipeline(&requests).expect("two replies");
+        assert_eq!(replies[1], Value::Array(vec![Value::Integer(1); 2]));
+        assert!(started.elapsed() < TIMEOUT, "only {round} rounds");
+    }
 }
 
 #[test]

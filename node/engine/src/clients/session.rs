@@ -36,6 +36,8 @@ pub struct Session {
     pub replies: ReplyMode,
     /// CLIENT NO-TOUCH: reads do not update LRU/LFU data.
     pub no_touch: bool,
+    /// Whether the last batch filled a turn, or had a slow command in a round.
+    pub has_slow_commands: bool,
     /// CLIENT NO-EVICT.
     pub no_evict: bool,
     /// READONLY: a replica may serve reads for its primary's slots.
@@ -128,6 +130,7 @@ impl Session {
             login,
             replies: ReplyMode::On,
             no_touch: false,
+            has_slow_commands: false,
             no_evict: false,
             is_readonly: false,
             follows_redirects: false,

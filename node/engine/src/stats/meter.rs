@@ -37,6 +37,10 @@ pub struct Meter {
     first: usize,
     /// Start time of the current batch.
     batch_start: Instant,
+    /// How long a batch may run before other tasks get a turn. There is no limit unless the owner of the thread sets one.
+    pub turn: Duration,
+    /// Whether the current batch had run for longer at the last clock read.
+    is_turn_over: bool,
     pub batches: Batches,
 }
 
@@ -118,6 +122,8 @@ impl Meter {
             ids: Vec::new(),
             first: 0,
             batch_start: now,
+            turn: Duration::MAX,
+            is_turn_over: false,
             batches: Batches::default(),
         };
         meter.configure(meter.limits);
@@ -138,7 +144,7 @@ impl Meter {
     pub fn start_batch(&mut self, now: Instant, first: usize, bytes: usize) {
         debug_assert!(self.is_empty(), "the previous batch left a run open");
         (self.since, self.is_paused, self.first) = (now, false, first);
-        (self.bytes, self.batch_start) = (bytes, now);
+        (self.bytes, self.batch_start, self.is_turn_over) = (bytes, now, false);
         self.skips_size_check = bytes <= self.limits.request;
     }
 
@@ -216,7 +222,15 @@ impl Meter {
         debug_assert!(self.is_empty(), "the open run must be closed first");
         let took = now.saturating_duration_since(self.since);
         self.since = now;
+        self.is_turn_over = now.saturating_duration_since(self.batch_start) > self.turn;
         took
+    }
+
+    /// Whether the batch must end. Only an individually timed command ends it, because a read holds too few quick ones to
+    /// fill a turn by much.
+    #[inline]
+    pub fn is_turn_over(&self) -> bool {
+        self.is_turn_over
     }
 
     /// Closes the open run and records it in `commands`.

@@ -228,6 +228,7 @@ impl Journal {
     /// Records that the AOF which [`Journal::rotate_aof`] enabled has its base.
     pub fn complete_aof(&self) {
         self.aof_has_base.store(true, Ordering::Release);
+        self.wake_aof_waiters();
     }
 
     /// Starts the AOF watermarks at `offset`, so that no reply waits for earlier writes.

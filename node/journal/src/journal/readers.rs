@@ -242,7 +242,9 @@ impl Journal {
             return true;
         }
         let mut inner = self.lock();
-        inner.aof_wakers.push(waker.clone());
+        if !inner.aof_wakers.iter().any(|known| known.will_wake(waker)) {
+            inner.aof_wakers.push(waker.clone());
+        }
         self.has_aof_waiters.store(true, Ordering::SeqCst);
         drop(inner);
         // Check again: the condition may have become true before the waker was visible.

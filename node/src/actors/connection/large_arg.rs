@@ -72,6 +72,7 @@ impl ConnectionActor {
             && let is_expected = length <= last_len
             && self.query_buf.len() >= at + if is_expected { 1 } else { SPLIT_THRESHOLD }
             && self.large_arg.is_none()
+            && self.deferred.is_empty()
             && self.state == State::Reading
         {
             let argument = self.query_buf.split_off(at);

@@ -66,14 +66,17 @@ impl ConnectionActor {
     pub(super) fn publish_buffer_sizes(&mut self) {
         // Space reserved for the rest of a large argument counts only as its bytes arrive.
         let query = self.query_buf.capacity().min(2 * self.query_buf.len());
-        let allocated = query + self.outbox.memory() + self.held.len();
+        let allocated = query + self.deferred.memory() + self.outbox.memory() + self.held.len();
         self.memory.buffers.set(allocated);
         if let Some(session) = &self.session {
             let queued = session.transaction.as_ref().map(|queue| queue.memory);
             self.memory.transaction.set(queued.unwrap_or(0));
         }
         for (gauge, bytes) in [
-            (&self.client.query_buffer, self.query_buf.len()),
+            (
+                &self.client.query_buffer,
+                self.query_buf.len() + self.deferred.len(),
+            ),
             (&self.client.output_buffer, self.outbox.len()),
             // `allocated` excludes pub/sub messages that subscribers share, so that the total counts them once. For
             // `maxmemory-clients` eviction, they count against every subscriber that still has them queued.

@@ -18,6 +18,7 @@
 //! ```
 
 mod busy_poll;
+mod deferred;
 mod handlers;
 mod held;
 #[cfg_attr(not(target_os = "linux"), path = "io_uring/absent.rs")]
@@ -57,6 +58,7 @@ use almandine_protocol::{Limits, Parser, Reply};
 use almandine_resources::moment::now_ms;
 use tokio::sync::oneshot;
 
+use self::deferred::DeferredInput;
 use self::held::HeldReplies;
 pub use self::io_uring::{probe, start as start_ring, watch as watch_ring};
 use self::large_arg::LargeArg;
@@ -107,6 +109,8 @@ pub struct ConnectionActor {
     limits: Limits,
     /// Bytes read and not yet executed.
     query_buf: Vec<u8>,
+    /// Bytes that follow those in `query_buf`.
+    deferred: DeferredInput,
     /// Whether `query_buf` may hold a complete request.
     needs_parse: bool,
     /// Set while `query_buf` starts with a large argument.
@@ -139,6 +143,8 @@ enum State {
     InFlight,
     Blocked,
     Paused,
+    /// Has run for a whole turn, and leaves this many more iterations of the event loop to other tasks.
+    Yielding(u8),
     /// Closes once all output is sent.
     Closing,
     /// Terminal: nothing more can be sent.
@@ -181,6 +187,7 @@ impl ConnectionActor {
             socket,
             parser: Parser::default(),
             query_buf: Vec::new(),
+            deferred: DeferredInput::default(),
             needs_parse: false,
             large_arg: None,
             last_large_len: 0,
@@ -230,6 +237,14 @@ impl ConnectionActor {
                     return self.socket.poll_drained(task);
                 }
                 State::Closing | State::InFlight | State::Detaching => return Poll::Pending,
+                State::Yielding(0) => {
+                    self.state = State::Reading;
+                    self.needs_parse |= !self.query_buf.is_empty();
+                }
+                State::Yielding(left) => {
+                    self.state = State::Yielding(left - 1);
+                    break;
+                }
                 _ if self.held.is_full() || self.is_throttled() => return Poll::Pending,
                 State::Reading if self.is_tls_key_expiring() => self.state = State::Closing,
                 State::Reading if self.needs_parse => self.execute_buffered(ctx),
@@ -251,6 +266,10 @@ impl ConnectionActor {
     }
 
     fn read(&mut self, ctx: &mut Context<Self>, task: &mut Task<'_>) -> Read {
+        if self.deferred.read_into(&mut self.query_buf) {
+            self.needs_parse = true;
+            return Read::Bytes;
+        }
         if self.query_buf.is_empty()
             && self.state == State::Reading
             && self.large_arg.is_none()
@@ -455,6 +474,7 @@ impl ConnectionActor {
         }
         self.state = match progress.stop {
             Stop::Finished | Stop::OutputFull => State::Reading,
+            Stop::TurnOver => State::Yielding(shard::YIELDS_PER_TURN),
             Stop::Blocked => State::Blocked,
             Stop::Closing => State::Closing,
             Stop::Paused => self.start_pause(ctx),
@@ -465,6 +485,9 @@ impl ConnectionActor {
     /// Resumes executing buffered requests, if the connection is still in `state`.
     fn resume(&mut self, state: State) {
         if self.state == state {
+            if self.large_arg.is_none() {
+                self.deferred.take_surplus(&mut self.query_buf);
+            }
             self.state = State::Reading;
             self.needs_parse = true;
             self.wake();

@@ -27,6 +27,7 @@ impl ConnectionActor {
                 return warn!(%error, "Cannot hand a connection over to its link");
             }
         };
+        while self.deferred.read_into(&mut self.query_buf) {}
         self.query_buf.extend_from_slice(&unread);
         let sync_request = match *request {
             LinkRequest::Replica(sync_request) => sync_request,

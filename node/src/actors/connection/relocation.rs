@@ -44,6 +44,7 @@ impl ConnectionActor {
         self.pending_move.is_some()
             && self.state == State::Reading
             && self.query_buf.is_empty()
+            && self.deferred.is_empty()
             && self.large_arg.is_none()
             && self.is_all_sent()
             && self

@@ -60,6 +60,8 @@ pub(super) struct Sessions {
     reported: Option<Option<Status>>,
     is_status_due: bool,
     is_closed: bool,
+    /// Whether the last batch has run for a whole turn.
+    is_turn_over: bool,
     /// Whether the entry node belongs to the other site.
     is_remote: bool,
 }
@@ -137,6 +139,7 @@ impl Sessions {
             reported: None,
             is_status_due: false,
             is_closed: false,
+            is_turn_over: false,
             is_remote,
         }
     }
@@ -162,7 +165,7 @@ impl Sessions {
         for handled in 0.. {
             if self.outbox.is_full() {
                 break;
-            } else if handled == REQUESTS_PER_TURN {
+            } else if handled == REQUESTS_PER_TURN || std::mem::take(&mut self.is_turn_over) {
                 yield_to_runtime(task);
                 break;
             } else if let Some(request) = self.requests.pop_front() {
@@ -330,6 +333,7 @@ impl Sessions {
             batch: &self.parsed,
         };
         let (step, barrier) = self.engine.run_forwarded(&mut batch, requests, session);
+        self.is_turn_over |= session.has_slow_commands;
         let ready = match step {
             Step::Answered(answer) => {
                 let read = (0..answer.outcome.count.min(requests.len())).map(|i| requests.size(i));

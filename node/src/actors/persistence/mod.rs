@@ -69,6 +69,7 @@ use self::sync::SyncActor;
 use self::synced_record::SyncedRecord;
 use super::exit_guard::{Child, ExitGuard};
 use super::shard::ShardActor;
+use super::shard::messages::Acknowledged;
 use crate::actors::reply_gate::ReplyGates;
 
 /// Mailbox capacity. Applies to `send` but not to `do_send`.
@@ -406,6 +407,9 @@ impl Persistence {
     fn advance(&self, offset: u64, is_synced: bool) {
         self.node.journal.advance(offset, is_synced);
         self.gates.notify();
+        if is_synced && self.node.replication.has_ack_waiters() {
+            self.shard.do_send(Acknowledged);
+        }
     }
 
     fn fsync_periodically(&mut self) {

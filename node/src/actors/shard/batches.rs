@@ -138,7 +138,7 @@ impl LocalEngine {
             || self.0.engine.borrow().core.has_monitors()
     }
 
-    /// If this stops early because of a large output, the connection checks its output limit and posts the rest again.
+    /// If this stops early for a large output or at the end of a turn, the connection checks its output limit and posts the rest again.
     fn run_rest(&self, remote: &mut RemoteBatch) {
         let BatchBuffers { buffer, batch, out } = &mut remote.buffers;
         let large = remote.session.large_request.clone();

@@ -141,6 +141,7 @@ impl LocalEngine {
         if let Some(written) = written {
             session.last_write_offset = written.offset;
         }
+        self.record_turn(session);
         (progress, written.or(observed), now)
     }
 
@@ -157,7 +158,16 @@ impl LocalEngine {
             engine.run_forwarded(now.at, batch, requests, session)
         });
         session.client.active_ms.store(now.ms, Ordering::Relaxed);
+        self.record_turn(session);
         (step, written.or(observed))
+    }
+
+    /// The tick may wait for the turns of many clients, but a thread that completes commands is not stuck.
+    #[inline]
+    fn record_turn(&self, session: &Session) {
+        if session.has_slow_commands && !self.has_suspended_script() {
+            self.0.node.record_progress();
+        }
     }
 
     /// Returns how many keys clients have read, or `None` while some wait for changes or messages.

@@ -355,7 +355,8 @@ pub struct EndFailover {
     pub is_promoted: bool,
 }
 
-/// A replica has acknowledged an offset that clients may be waiting for. Sent by `ReplicaLinkActor`.
+/// A replica or the AOF has reached an offset that clients may be waiting for. Sent by `ReplicaLinkActor` and
+/// `PersistenceActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Acknowledged;

@@ -47,6 +47,10 @@ use self::snapshots::Snapshots;
 use super::exit_guard::ExitGuard;
 use crate::actors::task;
 
+/// A batch ends between two commands once it has run for this long.
+const TURN: Duration = Duration::from_millis(1);
+/// The event loop iterations that other tasks get after a whole turn. A request needs several from its arrival to its reply.
+pub(super) const YIELDS_PER_TURN: u8 = 4;
 /// The interval of maintenance, such as expiry and the timeouts of blocked clients.
 const TICK: Duration = Duration::from_millis(10);
 /// The interval while there are no requests, TTLs or blocked clients.
@@ -97,6 +101,7 @@ impl ShardActor {
         exit_guard: ExitGuard,
     ) -> Self {
         let mut engine = Engine::new(node.clone(), Rc::default(), seed);
+        engine.limit_turns(TURN);
         // Clients wait until all actors are running, because a command may send a message to any of them.
         engine.core.start_loading();
         node.persistence

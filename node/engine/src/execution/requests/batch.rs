@@ -35,6 +35,8 @@ pub enum Stop {
     Closing,
     /// The buffered replies must be sent before the batch continues.
     OutputFull,
+    /// The batch has run for a whole turn. Other tasks run before the client's next request.
+    TurnOver,
 }
 
 impl<'a> Requests<'a> {
@@ -60,7 +62,13 @@ impl<'a> Requests<'a> {
     /// Returns the wire size of request `i` in bytes.
     #[inline]
     pub fn size(self, i: usize) -> usize {
-        let end = |i: usize| self.batch.requests[i].end;
-        (end(i) - i.checked_sub(1).map_or(0, end)) as usize
+        self.batch.requests[i].end as usize - self.start(i)
+    }
+
+    /// Returns the position of request `i` in the buffer.
+    #[inline]
+    pub fn start(self, i: usize) -> usize {
+        let previous = i.checked_sub(1);
+        previous.map_or(0, |i| self.batch.requests[i].end as usize)
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A compound is a transaction or script. A run is a series of fast commands that are timed together.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use almandine_acl::Context;
 use almandine_catalog::databases::DatabaseSpec;
@@ -35,6 +35,11 @@ use crate::scripting::Compound;
 const REPLY_FLUSH_BYTES: usize = 1 << 20;
 
 impl Engine {
+    /// Makes batches, and chunks of the replication stream, end between two commands once they have run for `turn`.
+    pub fn limit_turns(&mut self, turn: Duration) {
+        self.core.stats.meter.turn = turn;
+    }
+
     /// Starts prefetching the keys of the requests from index `first`. The earlier it is called, the less
     /// [`Engine::run`] stalls.
     #[inline]
@@ -90,10 +95,11 @@ impl Engine {
             .set_current_client(Some(session.id()));
         let before = out.len();
         let progress = self.run_all(requests, first, session, out);
+        session.has_slow_commands = self.core.stats.meter.is_turn_over();
         let resumes_soon = progress.done < requests.len()
             && matches!(
                 progress.stop,
-                Stop::Fetching | Stop::Paused | Stop::OutputFull
+                Stop::Fetching | Stop::Paused | Stop::OutputFull | Stop::TurnOver
             );
         if self.core.has_tier() && !resumes_soon {
             session.parts.finish();
@@ -157,6 +163,12 @@ impl Engine {
                 out.append(self.core.registries.outgoing.current_messages());
             }
             match stop {
+                None if self.core.stats.meter.is_turn_over() => {
+                    return Progress {
+                        done: i + 1,
+                        stop: Stop::TurnOver,
+                    };
+                }
                 // `spliced` holds large values that the replies reference instead of copying.
                 None if out.len() > flush_at
                     || self.core.registries.outgoing.memory() > messages_max

@@ -13,6 +13,7 @@
 //! Before a resync, writes that the primary lacks are saved to a file (quarantined) and, if possible, undone by
 //! truncating and reloading the AOF (a rewind). `almandine_link` decides about these steps, and `retry.rs` about the attempts.
 
+mod acks;
 mod coalescing;
 mod comparison;
 mod connection;
@@ -59,6 +60,7 @@ use tokio::sync::Notify;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 use tracing::{error, info, warn};
 
+use self::acks::Acks;
 use self::connection::Connection;
 use self::error::LinkError;
 use self::handshake::Primary;
@@ -285,6 +287,7 @@ impl Link {
             connection,
             prober: Prober::new(self, checks, primary.lists_hot_keys),
             standby,
+            acks: Acks::default(),
         };
         let history = self.node.journal.history();
         let Err(error) = stream.replicate(target_offset).await;

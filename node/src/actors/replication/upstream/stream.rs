@@ -1,10 +1,8 @@
 //! A replica's side of the link: reads the replication stream and applies it on the command thread. The offset is
-//! acknowledged once a second, or as soon as it is durable if the primary's replies wait for this replica.
+//! acknowledged once a second, on request, and as soon as it is durable if a client of the primary may wait for that.
 
 use std::convert::Infallible;
-use std::future::poll_fn;
 use std::io::ErrorKind;
-use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use almandine_cluster::planted::Bug;
@@ -17,11 +15,13 @@ use almandine_protocol::{Batch, Limits, Parser};
 use almandine_resources::moment::Moment;
 use tokio::time::sleep;
 
+use super::acks::Acks;
 use super::coalescing::Coalescer;
 use super::connection::Connection;
 use super::mirror::{POLL, Standby};
 use super::probes::Prober;
 use super::{Link, LinkError, ticks, tier};
+use crate::actors::shard::YIELDS_PER_TURN;
 use crate::actors::shard::messages::ReplicaError;
 
 /// The interval between periodic acknowledgements.
@@ -35,6 +35,7 @@ pub(super) struct Stream<'a> {
     pub(super) connection: Connection,
     pub(super) prober: Prober<'a>,
     pub(super) standby: Option<Standby<'a>>,
+    pub(super) acks: Acks,
 }
 
 impl Stream<'_> {
@@ -62,7 +63,7 @@ impl Stream<'_> {
         let (mut parser, mut batch) = (Parser::default(), Batch::default());
         let (mut last_read, mut clock) = (Instant::now(), ticks(ACK_INTERVAL));
         let mut coalescer = Coalescer::new();
-        let mut acked = self.acknowledge().await?;
+        self.acknowledge().await?;
         loop {
             let is_awaited = self.standby.is_none() && node.primary_awaits_acks();
             // Applying the stream aborts a busy script, which is justified only if the primary's clients would wait for it.
@@ -80,8 +81,11 @@ impl Stream<'_> {
             if !self.prober.is_unproven() && target.take_if(is_reached).is_some() {
                 link.complete_sync()?;
             }
-            if wants_ack || (is_awaited && node.confirmable_offset() > acked) {
-                acked = self.acknowledge().await?;
+            if wants_ack {
+                self.acks.record_request(node.journal.offset());
+            }
+            if wants_ack || self.acks.is_due(node, is_awaited) {
+                self.acknowledge().await?;
             }
             if let Some(probe) = self.prober.next_probe()? {
                 self.connection.send(&probe).await?;
@@ -90,7 +94,6 @@ impl Stream<'_> {
             if has_claim {
                 self.step_mirror().await?;
             }
-            let is_behind = is_awaited && acked < node.journal.offset();
             tokio::select! {
                 () = link.local.script_finished(), if is_held => last_read = Instant::now(),
                 read = self.connection.read(), if !is_held => {
@@ -108,23 +111,27 @@ impl Stream<'_> {
                     if let Some(name) = node.replication.take_switchover_client() {
                         self.connection.request(&[b"REPLCONF", b"switchover-client", &name]).await?;
                     }
-                    acked = self.acknowledge().await?;
+                    self.acknowledge().await?;
                 }
-                () = wait_durable_past(link, acked), if is_behind => acked = self.acknowledge().await?,
+                () = self.acks.wait_until_due(node, is_awaited) => self.acknowledge().await?,
                 due = clock.tick() => {
                     // A late tick means that this thread was blocked, and the primary's bytes may be waiting in the socket.
                     last_read = (last_read + due.elapsed()).min(Instant::now());
                     if !is_held && last_read.elapsed() > link.timeout() {
                         return Err(LinkError::Timeout);
                     }
-                    self.step_mirror().await?;
-                    tier::replace_damaged(link)?;
-                    link.sample_resync.check(link)?;
-                    self.prober.schedule_key_counts();
-                    acked = self.acknowledge().await?;
+                    self.tick().await?;
                 }
             }
         }
+    }
+
+    async fn tick(&mut self) -> Result<(), LinkError> {
+        self.step_mirror().await?;
+        tier::replace_damaged(self.link)?;
+        self.link.sample_resync.check(self.link)?;
+        self.prober.schedule_key_counts();
+        self.acknowledge().await
     }
 
     async fn step_mirror(&mut self) -> Result<(), LinkError> {
@@ -181,17 +188,7 @@ impl Stream<'_> {
             let used = batch.requests[last].end as usize;
             answer.iter().for_each(|it| shorten(batch, parser, it.0));
             if !batch.requests.is_empty() {
-                let applied = link.local.flushing(|| {
-                    link.local.if_role_unchanged(link.role_epoch, |shard| {
-                        let applied = shard.apply_stream(Moment::now(), Requests { buffer, batch });
-                        applied.map_err(ReplicaError::Refused)
-                    })
-                });
-                if applied.is_err() {
-                    tier::replace_damaged(link)?;
-                }
-                wants_ack |=
-                    applied?.wants_ack || link.view().is_some_and(|it| awaits_acks(&it.topology));
+                wants_ack |= self.apply_in_turns(batch).await?;
                 requests += batch.requests.len();
             }
             if let Some((_, payload)) = answer {
@@ -204,9 +201,43 @@ impl Stream<'_> {
         Ok((requests, wants_ack))
     }
 
-    /// Sends the replication and fsynced offsets, and returns the former. If the primary waits for this replica, only the
-    /// durable offset is acknowledged.
-    async fn acknowledge(&mut self) -> Result<u64, LinkError> {
+    /// Applies the requests of `batch`, and lets other tasks run after each turn. Returns whether an acknowledgement is due.
+    async fn apply_in_turns(&mut self, batch: &Batch) -> Result<bool, LinkError> {
+        let (link, mut first, mut wants_ack) = (self.link, 0, false);
+        loop {
+            let buffer = &self.connection.unread;
+            let applied = link.local.flushing(|| {
+                link.local.if_role_unchanged(link.role_epoch, |shard| {
+                    let requests = Requests { buffer, batch };
+                    let applied = shard.apply_stream(Moment::now(), requests, first);
+                    applied.map_err(ReplicaError::Refused)
+                })
+            });
+            if applied.is_err() {
+                tier::replace_damaged(link)?;
+            }
+            let outcome = applied?;
+            wants_ack |= outcome.wants_ack;
+            let Some(next) = outcome.next else {
+                return Ok(wants_ack || link.view().is_some_and(|it| awaits_acks(&it.topology)));
+            };
+            first = next;
+            if self.standby.is_none() {
+                // An error here would have the whole batch applied again. The next read or send reports it.
+                let _ = self.acknowledge().await;
+            }
+            for _ in 0..YIELDS_PER_TURN {
+                tokio::task::yield_now().await;
+            }
+            while link.local.has_suspended_script() && !link.node.primary_awaits_acks() {
+                link.local.script_finished().await;
+            }
+        }
+    }
+
+    /// Sends the replication and fsynced offsets. If the primary waits for this replica, only the durable offset is
+    /// acknowledged.
+    async fn acknowledge(&mut self) -> Result<(), LinkError> {
         let node = &self.link.node;
         let acked = match node.primary_awaits_acks() {
             true => node.confirmable_offset(),
@@ -217,7 +248,8 @@ impl Stream<'_> {
         let offset = offset.format(sent + 1000 * u64::from(Bug::EarlyAcknowledgement.is_planted()));
         let mut args: Vec<&[u8]> = Vec::with_capacity(8);
         args.extend([b"REPLCONF", b"ACK".as_slice(), offset.as_bytes()]);
-        let synced = synced.format(node.journal.synced_offset().unwrap_or(0));
+        let synced_offset = node.journal.synced_offset().unwrap_or(0);
+        let synced = synced.format(synced_offset);
         if node.params().appendonly {
             args.extend([b"FACK".as_slice(), synced.as_bytes()]);
         }
@@ -227,21 +259,9 @@ impl Stream<'_> {
             args.push(b"LEAVING");
         }
         self.connection.request(&args).await?;
-        Ok(acked)
+        self.acks.record_sent(acked, synced_offset);
+        Ok(())
     }
-}
-
-/// Waits until the durable offset exceeds `acked`.
-async fn wait_durable_past(link: &Link, acked: u64) {
-    let node = &link.node;
-    poll_fn(|task| {
-        let has_more_to_ack = || node.confirmable_offset() > acked;
-        match node.journal.poll_aof(task.waker(), has_more_to_ack) {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
-        }
-    })
-    .await;
 }
 
 /// Keeps the first `count` requests. The others are parsed again.

@@ -5,6 +5,7 @@
 //! is complete. Until then it does not advance the offset, so it is sent again if the link breaks.
 
 use std::mem;
+use std::time::Instant;
 
 use almandine_catalog::{Args, CommandId, OwnedRequest};
 use almandine_datatypes::Origin;
@@ -36,6 +37,8 @@ pub struct ReplicaStream {
     /// The raw bytes of the incomplete transaction.
     queued_bytes: Vec<u8>,
     out: Vec<u8>,
+    /// Whether the clock must be read before the next request.
+    has_run_slow_command: bool,
 }
 
 /// The result of applying a chunk of the stream.
@@ -43,6 +46,8 @@ pub struct ReplicaStream {
 pub struct StreamOutcome {
     /// Whether the primary sent REPLCONF GETACK.
     pub wants_ack: bool,
+    /// If the turn has ended before the chunk, the index of the request at which it continues.
+    pub next: Option<usize>,
 }
 
 /// The dataset received in a full resync.
@@ -75,6 +80,7 @@ impl Default for ReplicaStream {
             queued: None,
             queued_bytes: Vec::new(),
             out: Vec::new(),
+            has_run_slow_command: false,
         }
     }
 }
@@ -97,7 +103,7 @@ impl Engine {
         )
     }
 
-    /// Applies a chunk of the replication stream and buffers it unchanged for the journal.
+    /// Applies a chunk of the replication stream from request `first`, for at most one turn, and buffers it unchanged for the journal.
     ///
     /// # Errors
     /// Describes the first request that cannot be applied. All earlier ones have been applied.
@@ -105,6 +111,7 @@ impl Engine {
         &mut self,
         now: Moment,
         requests: Requests<'_>,
+        first: usize,
     ) -> Result<StreamOutcome, Incompatibility> {
         self.abort_script();
         self.start_batch(now);
@@ -117,7 +124,7 @@ impl Engine {
         let mut stream = mem::take(&mut self.replica_stream);
         let mut writes = WriteBuffer::default();
         self.core.registries.sample_times.start_batch(now.ms);
-        let outcome = self.apply_requests(requests, &mut stream, &mut writes);
+        let outcome = self.apply_requests(now.at, requests, first, &mut stream, &mut writes);
         let start = self.core.node.journal.offset();
         self.core.registries.sample_times.finish_batch(
             start..start + writes.bytes().len() as u64,
@@ -141,20 +148,27 @@ impl Engine {
 
     fn apply_requests(
         &mut self,
+        started: Instant,
         requests: Requests<'_>,
+        first: usize,
         stream: &mut ReplicaStream,
         writes: &mut WriteBuffer,
     ) -> Result<StreamOutcome, Incompatibility> {
         let mut outcome = StreamOutcome::default();
         // Bytes before this position have been copied to `writes` or to the incomplete transaction.
-        let mut copied = 0;
-        let mut start = 0;
+        let mut copied = requests.start(first);
+        let mut start = copied;
         self.prefetcher.start(
             &self.core.keyspace.dbs[stream.session.db],
-            0..requests.len(),
+            first..requests.len(),
             likely_hash(requests),
         );
-        for i in 0..requests.len() {
+        stream.has_run_slow_command = false;
+        for i in first..requests.len() {
+            if mem::take(&mut stream.has_run_slow_command) && self.is_stream_turn_over(started) {
+                outcome.next = Some(i);
+                break;
+            }
             self.prefetcher.advance(
                 &self.core.keyspace.dbs[stream.session.db],
                 i,
@@ -210,6 +224,11 @@ impl Engine {
         Ok(outcome)
     }
 
+    fn is_stream_turn_over(&self, started: Instant) -> bool {
+        // Cold values have been read for the whole chunk, and are dropped when a turn ends.
+        !self.core.has_tier() && started.elapsed() > self.core.stats.meter.turn
+    }
+
     /// Applies one request. `unjournalled` is the number of preceding stream bytes that are not in the journal yet.
     fn apply_request(
         &mut self,
@@ -235,6 +254,7 @@ impl Engine {
                 .push(offset, kind, args.at(1), args.at(2));
         }
         let replayed = self.compounds().replay_checked(id, args, session, out);
+        stream.has_run_slow_command |= !self.core.stats.meter.is_quick(id);
         report_replicated(&mut self.core, id, args, stream);
         replayed.map_err(|error| incompatibility(&self.core, &error, unjournalled))
     }

@@ -237,7 +237,7 @@ impl Engine {
     }
 
     /// Passes the results of a round to the journal, the statistics and other clients.
-    fn record_round(&mut self, round: &mut Round<'_>, batches: &[RoundBatch<'_>]) {
+    fn record_round(&mut self, round: &mut Round<'_>, batches: &mut [RoundBatch<'_>]) {
         self.core.consistency.observe_dataset();
         if let Some(writes) = &mut self.core.keyspace.changes.writes {
             let is_awaited = round
@@ -268,6 +268,7 @@ impl Engine {
                     self.core.keyspace.changes.notifications.push(notification)
                 }
                 Event::Failed(name, error) => self.core.stats.failed(name, error.code()),
+                Event::Slow => batches[position.batch as usize].session.has_slow_commands = true,
                 Event::Timed {
                     id,
                     took,

@@ -34,6 +34,8 @@ pub(super) enum Event {
     Notified(Notification),
     /// The named command replied with an error.
     Failed(&'static str, CommandError),
+    /// A pipeline of such commands would outlast a turn.
+    Slow,
     /// A command that the slow log, the latency monitor, HOTKEYS or the slot statistics may record.
     Timed {
         id: CommandId,

@@ -29,6 +29,8 @@ use crate::node::lazyfree::Lazyfree;
 use crate::registries::KeyFilter;
 use crate::stats::Stats;
 
+/// A command is slow if fewer than this many of it fit into a turn.
+const SLOW_PER_TURN: u32 = 8;
 /// The most quick jobs that share one measurement.
 const RUN_MAX: usize = 128;
 /// No key frees less memory, which bounds the eviction loop.
@@ -291,6 +293,9 @@ impl Partition {
         self.samples[first_sample..]
             .iter_mut()
             .for_each(|sample| sample.each = took);
+        if run[0].timing != Timing::Shared && took > stats.meter.turn / SLOW_PER_TURN {
+            self.events.push((run[0].position, Event::Slow));
+        }
 
         let (limits, numbers) = (
             stats.meter.limits,

@@ -197,9 +197,15 @@ impl Router {
             },
             None,
         );
+        // A round cannot end early, so the rest of a slow pipeline runs in turns.
+        let slow_commands_max = if batch.session.has_slow_commands {
+            1
+        } else {
+            SLOW_COMMANDS_MAX
+        };
         let mut slow_commands = 0;
         while (position.request as usize) < batch.requests.len()
-            && slow_commands < SLOW_COMMANDS_MAX
+            && slow_commands < slow_commands_max
             && let Some(id) = self.route_request(rules, batch.requests, position, batch.session)
         {
             position.request += 1;

@@ -259,6 +259,17 @@ fn random_rounds_equal_serial_execution() {
 }
 
 #[test]
+fn a_client_with_slow_commands_brings_one_of_them_into_a_round() {
+    let mut fixture = Fixture::new(None);
+    fixture.engine.limit_turns(std::time::Duration::ZERO);
+    let batches = [lines("GET a;LRANGE l 0 -1;LRANGE l 0 -1;GET a")];
+    assert_eq!(fixture.round(&batches, 2)[0].0, 4);
+    assert_eq!(fixture.round(&batches, 2)[0].0, 2);
+    fixture.run(0, &lines("GET a"));
+    assert_eq!(fixture.round(&batches, 2)[0].0, 4);
+}
+
+#[test]
 fn large_values_keep_their_place_among_the_replies() {
     let mut fixture = Fixture::new(None);
     fixture.observe("SETRANGE a 300000 a;SETRANGE b 200000 b;SET c c");

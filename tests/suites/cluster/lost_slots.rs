@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 
+use almandine_probe::Deployment;
 use almandine_tests::cluster::{Cluster, Plan};
 use almandine_tests::process::TestNode;
 use almandine_tests::resp::Value;

@@ -102,8 +102,11 @@ fn the_former_primary_stays_out_once_its_successor_has_served() {
     fixture.tick();
     assert!(fixture.failover.authority().is_valid(fixture.now));
     fixture.finish_loading(false);
+    let readmits =
+        |it: &Change| matches!(it, Change::SetInSync(it) if it.replicas.contains(&node(1)));
+    assert!(!fixture.proposed.iter().any(readmits));
     fixture.commit();
-    assert_eq!(fixture.in_sync(), [2]);
+    assert_eq!(fixture.topology.shards()[&shard(0)].primary, node(2));
 }
 
 #[test]

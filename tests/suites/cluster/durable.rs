@@ -84,7 +84,7 @@ fn writes_are_refused_while_too_few_are_in_sync() {
     cluster.kill(1);
     wait_for_in_sync(&cluster, 1);
     let missing = cluster.port(1);
-    let refused = error(&format!(
+    let refused = error(format!(
         "NOREPLICAS Not enough good replicas to write. Waiting for 127.0.0.1:{missing}."
     ));
     cluster.wait("the error to name the replica", |it| {

@@ -1,6 +1,4 @@
 //! Benchmarks Almandine against the reference servers (Redis and Valkey): `cargo bench -p almandine-tests -- help`.
-//!
-//! In the help text, "durable" means that a write is acknowledged only once the in-sync replicas have it.
 
 mod over_tls;
 
@@ -46,9 +44,10 @@ cargo bench -p almandine-tests -- [throughput|long-tail|mixed|unpipelined|memory
     slow: KEYS, FLUSHALL, a large value [--keys 5000000] [--value-bytes 100000000]
     files: BGSAVE under load, and startup from RDB and AOF; takes the same flags as latency
     full-resync: full resync of a replica [--keys 1000000] [--value-bytes 1000]
-    report: writes and latency with two replicas, CPU time, recovery and clusters. It takes up to an hour and 16 GB.
-        [--rounds 7] [--seconds 1] [--scale 1] [--sections Writes,Latency,CPU,Recovery,Clusters]
-        --write yes replaces the results in docs/performance.md, and the chart of the README.
+    report: rates with the defaults and as caches, latency, CPU time, recovery and clusters. It takes about an hour and 16 GB.
+        [--rounds 7] [--seconds 1] [--scale 1] [--sections Defaults,Caches,Latency,CPU,Recovery,Clusters]
+        A name selects the sections whose titles start with it, such as 'Defaults on one node'.
+        --write yes replaces those sections in docs/performance.md; the first section also redraws the chart of the README.
     endpoint: GET and SET through the endpoint, HAProxy and twemproxy, and directly [--rounds 3] [--seconds 1]
     vectors: VSIM and VADD speed, and recall [--elements 100000] [--dimensions 384] [--searches 500]
     tier: uniform and Zipf GET and SET of 4 KiB values, beside fio. --cgroup DIR is a cgroup with a memory limit
@@ -181,9 +180,6 @@ fn run_report(mut flags: Flags, specs: &[ServerSpec], pinning: Pinning) -> Resul
     };
     let writes = flags.value("write", "no".to_owned())? == "yes";
     flags.finish()?;
-    if writes && !plan.sections.is_empty() {
-        return Err("--write needs all sections".to_owned());
-    }
     let report = report::run(specs, &plan, |table| eprintln!("{table}"))
         .map_err(|error| error.to_string())?;
     if writes {

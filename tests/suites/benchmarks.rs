@@ -1,18 +1,17 @@
-//! Checks that the long-tail benchmark measures only requests that succeed.
+//! Checks that the benchmarks run, and measure only requests that succeed.
 
 use std::time::Duration;
 
-use almandine_tests::bench::{Pinning, ServerSet, long_tail};
+use almandine_tests::bench::{Pinning, ServerSet, long_tail, report};
+
+const UNPINNED: Pinning = Pinning {
+    server: None,
+    client: None,
+};
 
 fn run(suite: &str, selection: &[&str]) -> Result<String, String> {
     let spec = "almandine=almandine".parse()?;
-    let servers = ServerSet::start(
-        &[spec],
-        Pinning {
-            server: None,
-            client: None,
-        },
-    );
+    let servers = ServerSet::start(&[spec], UNPINNED);
     let plan = long_tail::Plan {
         suite: suite.to_owned(),
         selection: selection.iter().map(|it| (*it).to_owned()).collect(),
@@ -49,5 +48,26 @@ fn errors_and_misses_are_not_measured() {
     ] {
         let error = run(suite, &[case]).expect_err(case);
         assert!(error.contains(reason), "{case}: {error}");
+    }
+}
+
+#[test]
+fn the_report_measures_every_load_with_the_defaults() {
+    let plan = report::Plan {
+        rounds: 1,
+        time: Duration::from_millis(50),
+        scale: 0.01,
+        pinning: UNPINNED,
+        sections: vec!["Defaults with two replicas".to_owned()],
+    };
+    let spec = "almandine=almandine".parse().expect("a valid server");
+    let report = report::run(&[spec], &plan, |_| ()).expect("every load should succeed");
+    for row in [
+        "90 % reads",
+        "SET via the endpoint",
+        "SET of 16 KiB",
+        "jobs of a queue",
+    ] {
+        assert!(report.tables.contains(row), "{}", report.tables);
     }
 }

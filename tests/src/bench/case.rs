@@ -15,7 +15,7 @@ pub struct Case {
     /// The name used in tables and flags.
     pub name: &'static str,
     pub(super) data: Dataset,
-    /// Generates the measured requests, which must all have the same length.
+    /// Generates the measured requests.
     pub(super) request: Template,
     pub(super) reply: ReplyShape,
     /// Whether the request or its reply contains a value, so that the case is measured for each value size.
@@ -107,9 +107,10 @@ impl Case {
         let count = (ENCODED_MAX / sample.len()).clamp(ENCODED_MIN, size.keys.max(ENCODED_MIN));
         let per_client = (count / size.clients).max(1);
         let may_repeat = self.effect != DataEffect::Consumes;
-        Requests::encode(count, self.reply, may_repeat, |out, number| {
+        Requests::encode(count, may_repeat, |out, number| {
             (ctx.client, ctx.number) = (number / per_client, number % per_client);
             encode_lines(&(self.request)(&mut ctx), out);
+            self.reply
         })
     }
 

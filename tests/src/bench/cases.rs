@@ -7,9 +7,12 @@ use super::load::ReplyShape;
 
 /// The default cases, which every server supports.
 pub(super) const BASIC: [Case; 8] = [
-    case("ping", EMPTY, STATUS, |_| "PING".into()),
-    case("set", STRINGS, STATUS, |ctx| set(ctx.random_key(), ctx)).with_value(),
-    case("get", STRINGS, BULK, |ctx| {
+    case("ping", EMPTY, ReplyShape::STATUS, |_| "PING".into()),
+    case("set", STRINGS, ReplyShape::STATUS, |ctx| {
+        set(ctx.random_key(), ctx)
+    })
+    .with_value(),
+    case("get", STRINGS, ReplyShape::BULK, |ctx| {
         format!("GET key:{:012}", ctx.random_key())
     })
     .with_value(),
@@ -25,7 +28,7 @@ pub(super) const BASIC: [Case; 8] = [
     case("zadd", SORTED_SET, INTEGER, |ctx| {
         zadd(ctx.random_key(), ctx)
     }),
-    case("mset", STRINGS, STATUS, |ctx| {
+    case("mset", STRINGS, ReplyShape::STATUS, |ctx| {
         format!(
             "MSET{}",
             repeated(10, |_| format!(
@@ -40,14 +43,14 @@ pub(super) const BASIC: [Case; 8] = [
 
 /// Cases that run only when selected by name.
 pub(super) const OPTIONAL: &[Case] = &[
-    case("evalsha", SCRIPTS, BULK, |ctx| {
+    case("evalsha", SCRIPTS, ReplyShape::BULK, |ctx| {
         format!("EVALSHA {} 1 key:{:012}", DIGESTS[0], ctx.random_key())
     }),
     case("limiter", SCRIPTS, INTEGER, |ctx| {
         let user = ctx.random_key() / 10;
         format!("EVALSHA {} 1 user:{user:012} 1700000000 600000", DIGESTS[1])
     }),
-    case("xadd", EMPTY, BULK, |ctx| {
+    case("xadd", EMPTY, ReplyShape::BULK, |ctx| {
         format!("XADD stream * {}", two_fields(ctx))
     })
     .with(DataEffect::Grows),
@@ -118,9 +121,7 @@ const SOURCES: [&str; 2] = [
 static DIGESTS: LazyLock<[String; 2]> =
     LazyLock::new(|| SOURCES.map(|source| sha1_smol::Sha1::from(source).digest().to_string()));
 
-const STATUS: ReplyShape = reply(b'+', 1);
 const INTEGER: ReplyShape = reply(b':', 1);
-const BULK: ReplyShape = reply(b'$', 2);
 /// RESP lines in a stream entry with two fields.
 const ENTRY_LINES: usize = 12;
 
@@ -187,7 +188,6 @@ fn hset(number: usize, ctx: &Context) -> String {
 }
 
 fn zadd(number: usize, ctx: &mut Context) -> String {
-    // Always nine digits, so that requests have equal length.
     let score = 100_000_000 + ctx.rng.below(900_000_000);
     format!("ZADD myzset {score} element:{number:012}")
 }

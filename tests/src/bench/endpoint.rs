@@ -9,7 +9,6 @@ use almandine_probe::free_port;
 
 use super::Failure;
 use super::load::{Load, ReplyShape, Requests, Transport, apply};
-use super::replicated::LOADS;
 use super::table::{Table, median, per_second};
 use crate::cluster::{Cluster, ClusterMode, Plan};
 use crate::process::{BackgroundProcess, Directory, Tool, wait_until};
@@ -17,6 +16,8 @@ use crate::resp::{Client, Value, encode_request};
 use crate::sys;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// Clients and pipeline depth.
+const LOADS: [(usize, usize); 3] = [(1, 1), (50, 1), (50, 16)];
 const KEYS: usize = 100_000;
 const VALUE: &str = "0123456789abcdef";
 const WITNESS: usize = 2;
@@ -144,12 +145,12 @@ pub fn run(rounds: usize, time: Duration) -> Result<String, Failure> {
     let key = |number: usize| format!("key:{number:08}");
     let fill = (0..KEYS).map(|number| vec!["SET".to_owned(), key(number), VALUE.to_owned()]);
     group.client(0).pipeline(&Vec::from_iter(fill))?;
-    for (command, first, lines) in [("SET", b'+', 1), ("GET", b'$', 2)] {
-        let requests =
-            Requests::encode(KEYS, ReplyShape { first, lines }, true, |bytes, number| {
-                let words = [command, &key(number), VALUE];
-                encode_request(&words[..4 - lines], bytes);
-            });
+    for (command, reply) in [("SET", ReplyShape::STATUS), ("GET", ReplyShape::BULK)] {
+        let requests = Requests::encode(KEYS, true, |bytes, number| {
+            let words = [command, &key(number), VALUE];
+            encode_request(&words[..4 - reply.lines], bytes);
+            reply
+        });
         for (clients, pipeline) in LOADS {
             let load = Load {
                 clients,

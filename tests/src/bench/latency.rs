@@ -168,6 +168,8 @@ struct Measurement {
 /// Request latencies in nanoseconds.
 pub(super) struct Latencies {
     pub(super) all: Histogram<u64>,
+    pub(super) reads: Histogram<u64>,
+    pub(super) writes: Histogram<u64>,
     /// Only requests that no other process delayed.
     pub(super) undisturbed: Histogram<u64>,
     /// All latencies, in reply order.
@@ -181,6 +183,8 @@ impl Latencies {
     fn new() -> Result<Latencies, Failure> {
         Ok(Latencies {
             all: Histogram::new(3)?,
+            reads: Histogram::new(3)?,
+            writes: Histogram::new(3)?,
             undisturbed: Histogram::new(3)?,
             in_order: Vec::new(),
         })
@@ -444,6 +448,11 @@ impl Prober {
             let since = since.take().ok_or("unsolicited reply")?;
             let time = since.elapsed().as_nanos() as u64;
             self.times.all.record(time)?;
+            // Only SET has a status reply.
+            match buffer[0] {
+                b'+' => self.times.writes.record(time)?,
+                _ => self.times.reads.record(time)?,
+            }
             self.times.in_order.push(time);
             if since > self.disturbed_at {
                 self.times.undisturbed.record(time)?;

@@ -13,16 +13,21 @@ use super::Failure;
 use crate::process::ServerProcess;
 use crate::sys::{self, Interest, Poll};
 
-/// Concatenated requests of equal length, and the shape of their replies.
+/// Concatenated requests, and the shapes of their replies.
 pub(super) struct Requests {
     bytes: Vec<u8>,
-    count: usize,
-    reply: ReplyShape,
+    entries: Vec<Entry>,
     /// If false, there is no warm-up and the run stops when a connection has sent its share.
     may_repeat: bool,
 }
 
-/// The shape shared by all replies to a [`Requests`].
+struct Entry {
+    /// The offset in [`Requests::bytes`] at which the request ends.
+    end: usize,
+    reply: ReplyShape,
+}
+
+/// The shape of a reply, or of all replies to a batch.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ReplyShape {
     /// The RESP type byte.
@@ -31,33 +36,53 @@ pub(super) struct ReplyShape {
     pub(super) lines: usize,
 }
 
+impl ReplyShape {
+    pub(super) const STATUS: ReplyShape = ReplyShape {
+        first: b'+',
+        lines: 1,
+    };
+    /// A string without a line break.
+    pub(super) const BULK: ReplyShape = ReplyShape {
+        first: b'$',
+        lines: 2,
+    };
+}
+
 impl Requests {
-    /// Joins `count` requests that `encode` writes.
-    ///
-    /// # Panics
-    /// If they are not of equal length.
+    /// Joins `count` requests. `encode` writes each, and returns the shape of its reply.
     pub(super) fn encode(
         count: usize,
-        reply: ReplyShape,
         may_repeat: bool,
-        mut encode: impl FnMut(&mut Vec<u8>, usize),
+        mut encode: impl FnMut(&mut Vec<u8>, usize) -> ReplyShape,
     ) -> Requests {
-        let mut bytes = Vec::new();
-        for number in 1..=count {
-            encode(&mut bytes, number - 1);
-            assert!(bytes.len() % number == 0, "requests must have equal length");
+        let (mut bytes, mut entries) = (Vec::new(), Vec::with_capacity(count));
+        for number in 0..count {
+            let reply = encode(&mut bytes, number);
+            let end = bytes.len();
+            entries.push(Entry { end, reply });
         }
         Requests {
             bytes,
-            count,
-            reply,
+            entries,
             may_repeat,
         }
     }
 
+    fn count(&self) -> usize {
+        self.entries.len()
+    }
+
     fn slice(&self, from: usize, count: usize) -> (usize, usize) {
-        let length = self.bytes.len() / self.count;
-        (from * length, (from + count) * length)
+        let start = self.entries[..from].last().map_or(0, |it| it.end);
+        (start, self.entries[from + count - 1].end)
+    }
+
+    fn replies(&self, from: usize, count: usize) -> ReplyShape {
+        let batch = &self.entries[from..from + count];
+        ReplyShape {
+            first: batch[0].reply.first,
+            lines: batch.iter().map(|it| it.reply.lines).sum(),
+        }
     }
 }
 
@@ -199,6 +224,8 @@ struct Connection {
     next: usize,
     /// The range of request bytes not yet written to the socket.
     unsent: (usize, usize),
+    /// The replies to the current batch.
+    replies: ReplyShape,
     /// Reply lines still expected for the current batch.
     pending_lines: usize,
     write_blocked: bool,
@@ -213,7 +240,7 @@ impl<'a> Generator<'a> {
         transport: Transport,
     ) -> Result<Generator<'a>, Failure> {
         assert!(
-            requests.count >= load.pipeline,
+            requests.count() >= load.pipeline,
             "too few requests for a batch"
         );
         let poll = Poll::new()?;
@@ -221,11 +248,12 @@ impl<'a> Generator<'a> {
         for number in 0..load.clients {
             let stream = transport.connect(server)?;
             poll.add(stream.as_fd(), number, Interest::Read)?;
-            let share = requests.count / load.clients;
+            let share = requests.count() / load.clients;
             connections.push(Connection {
                 stream,
-                next: (number * share).min(requests.count - load.pipeline),
+                next: (number * share).min(requests.count() - load.pipeline),
                 unsent: (0, 0),
+                replies: ReplyShape::STATUS,
                 pending_lines: 0,
                 write_blocked: false,
                 batch_start: Instant::now(),
@@ -282,7 +310,6 @@ impl<'a> Generator<'a> {
     }
 
     fn receive(&mut self, number: usize) -> Result<(), Failure> {
-        let batch_lines = self.pipeline * self.requests.reply.lines;
         loop {
             let connection = &mut self.connections[number];
             let length = match connection.stream.read(&mut self.buffer) {
@@ -292,7 +319,8 @@ impl<'a> Generator<'a> {
                 Err(error) => return Err(error.into()),
             };
             let received = &self.buffer[..length];
-            if connection.pending_lines == batch_lines && received[0] != self.requests.reply.first {
+            let expected = connection.replies;
+            if connection.pending_lines == expected.lines && received[0] != expected.first {
                 let reply = String::from_utf8_lossy(&received[..length.min(200)]);
                 return Err(format!("unexpected reply: {reply}").into());
             }
@@ -317,19 +345,20 @@ impl<'a> Generator<'a> {
     }
 
     fn send_batch(&mut self, number: usize) -> Result<(), Failure> {
-        let share_end = self.requests.count / self.connections.len() * (number + 1);
+        let share_end = self.requests.count() / self.connections.len() * (number + 1);
         let connection = &mut self.connections[number];
         if !self.requests.may_repeat && connection.next + self.pipeline >= share_end {
             self.draining = true;
             return Ok(());
         }
-        if connection.next + self.pipeline > self.requests.count {
+        if connection.next + self.pipeline > self.requests.count() {
             connection.next = 0;
         }
         connection.unsent = self.requests.slice(connection.next, self.pipeline);
+        connection.replies = self.requests.replies(connection.next, self.pipeline);
         connection.next += self.pipeline;
         connection.batch_start = Instant::now();
-        connection.pending_lines = self.pipeline * self.requests.reply.lines;
+        connection.pending_lines = connection.replies.lines;
         self.send(number)
     }
 
@@ -353,5 +382,27 @@ impl<'a> Generator<'a> {
             self.poll.change(socket, number, Interest::Read)?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_may_mix_requests_of_different_lengths_and_replies() {
+        let all = [
+            ("GET a", ReplyShape::BULK),
+            ("SET a 1", ReplyShape::STATUS),
+            ("GET b", ReplyShape::BULK),
+        ];
+        let requests = Requests::encode(all.len(), true, |out, number| {
+            out.extend(all[number].0.bytes());
+            all[number].1
+        });
+        assert_eq!(requests.slice(0, 1), (0, 5));
+        assert_eq!(requests.slice(1, 2), (5, 17));
+        let replies = requests.replies(1, 2);
+        assert_eq!((replies.first, replies.lines), (b'+', 3));
     }
 }

@@ -15,8 +15,8 @@
 //!   compression.rs  bytes per key and read cost with compressed values
 //!   slow.rs         slow commands and their effect on other clients
 //!   files.rs        snapshots under load, startup from RDB and AOF, full resyncs
-//!   report/         the manual's results: replicas, latency, recovery and clusters
-//!   replicated.rs   a primary with two replicas
+//!   report/         the manual's results: defaults, caches, latency, recovery and clusters
+//!   deployment.rs   one node, or a primary with two replicas, for the manual's results
 //!   endpoint.rs     the endpoint, beside a direct connection and two proxies
 //!   vectors.rs      latency and recall of vector set searches
 //!   tier.rs         more data than memory, beside fio
@@ -31,6 +31,7 @@
 mod case;
 mod cases;
 pub mod compression;
+mod deployment;
 pub mod endpoint;
 pub mod files;
 pub mod latency;
@@ -39,7 +40,6 @@ pub mod long_tail;
 pub mod memory;
 pub mod mixed;
 mod noise;
-mod replicated;
 pub mod report;
 mod servers;
 pub mod slow;

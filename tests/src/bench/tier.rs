@@ -43,28 +43,18 @@ impl Plan {
     }
 
     fn reads(&self, rank: impl Fn(&mut Rng) -> usize) -> Requests {
-        let (mut rng, reply) = (
-            Rng::new(self.seed),
-            ReplyShape {
-                first: b'$',
-                lines: 2,
-            },
-        );
-        Requests::encode(8 * self.keys, reply, true, |out, _| {
-            encode_request::<&[u8]>(&[b"GET", &self.key(rank(&mut rng))], out)
+        let mut rng = Rng::new(self.seed);
+        Requests::encode(8 * self.keys, true, |out, _| {
+            encode_request::<&[u8]>(&[b"GET", &self.key(rank(&mut rng))], out);
+            ReplyShape::BULK
         })
     }
 
     fn writes(&self, rank: impl Fn(&mut Rng) -> usize) -> Requests {
-        let (mut rng, reply) = (
-            Rng::new(self.seed),
-            ReplyShape {
-                first: b'+',
-                lines: 1,
-            },
-        );
-        Requests::encode(self.keys, reply, true, |out, _| {
-            encode_request::<&[u8]>(&[b"SET", &self.key(rank(&mut rng)), &value(&mut rng)], out)
+        let mut rng = Rng::new(self.seed);
+        Requests::encode(self.keys, true, |out, _| {
+            encode_request::<&[u8]>(&[b"SET", &self.key(rank(&mut rng)), &value(&mut rng)], out);
+            ReplyShape::STATUS
         })
     }
 

@@ -5,6 +5,7 @@ mod queue;
 
 use std::time::Duration;
 
+pub(super) use self::queue::Queue;
 use super::Failure;
 use super::servers::{Pinning, ServerSpec};
 use super::table::{Table, median, ratio};
@@ -16,7 +17,7 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
 const CLIENTS: usize = 16;
 
 /// The clients of an application. Every server receives the same operations.
-trait Workload: Sized {
+pub(super) trait Workload: Sized {
     /// The heading of the result table.
     const TITLE: &str;
 
@@ -41,7 +42,7 @@ pub fn run(
         sys::set_affinity(cpu)?;
     }
     let cache = compare::<cache::Cache>(specs, pinning, rounds, seed)?;
-    let queue = compare::<queue::Queue>(specs, pinning, rounds, seed)?;
+    let queue = compare::<Queue>(specs, pinning, rounds, seed)?;
     Ok(format!("{cache}\n{queue}"))
 }
 
@@ -54,7 +55,7 @@ pub(super) fn samples(
 ) -> Result<[Vec<Vec<f64>>; 2], Failure> {
     let cache = measure::<cache::Cache>(specs, pinning, false, rounds, seed)?;
     let cache = Vec::from_iter(cache.into_iter().map(|it| it.primary.cpu));
-    let queue = measure::<queue::Queue>(specs, pinning, false, rounds, seed)?;
+    let queue = measure::<Queue>(specs, pinning, false, rounds, seed)?;
     Ok([cache, queue.into_iter().map(|it| it.primary.cpu).collect()])
 }
 

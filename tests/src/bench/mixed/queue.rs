@@ -27,7 +27,7 @@ const FINISH: &str = "
     redis.call('ZREMRANGEBYRANK', 'recent', 0, -1001)
     return redis.call('INCR', 'finished')";
 
-pub(super) struct Queue {
+pub(in crate::bench) struct Queue {
     producers: Vec<Client>,
     workers: Vec<Client>,
     /// The digests of [`ADD`], [`LOCK`] and [`FINISH`].

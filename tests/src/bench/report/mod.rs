@@ -4,12 +4,15 @@ mod alone;
 mod chart;
 mod clusters;
 mod groups;
+mod rates;
 
 use std::fs;
+use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
 use super::Failure;
+use super::deployment::{Deployment, Setting, Topology};
 use super::servers::{Pinning, ServerSpec};
 use super::table::{Table, median, ratio};
 
@@ -17,10 +20,11 @@ const MARKERS: [&str; 2] = [
     "<!-- results: written by the benchmark `report` -->\n",
     "<!-- /results -->",
 ];
+/// Precedes the title of each section.
+const HEADING: &str = "\n### ";
 
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Of each short measurement. The long ones get at most three.
     pub rounds: usize,
     pub time: Duration,
     /// The share of the full sizes of datasets and clusters.
@@ -59,7 +63,7 @@ impl Unit {
     }
 }
 
-/// One quantity, with the samples of each server. A server that it does not apply to has none.
+/// One quantity, with the samples of each column. A column that it does not apply to has none.
 #[derive(Debug)]
 struct Row {
     name: String,
@@ -80,18 +84,18 @@ impl Row {
         self.samples.iter().map(|it| median(it.iter().copied()))
     }
 
-    /// Divides the first server's median by the best of the others.
-    fn ratio(&self) -> f64 {
+    /// Divides the first column's median by the best of those in `columns`.
+    fn ratio(&self, columns: Range<usize>) -> f64 {
         let best = if self.unit == Unit::PerSecond {
             f64::max
         } else {
             f64::min
         };
-        let mut medians = self.medians();
-        medians.next().unwrap_or(f64::NAN) / medians.fold(f64::NAN, best)
+        let medians = Vec::from_iter(self.medians());
+        medians[0] / medians[columns].iter().copied().fold(f64::NAN, best)
     }
 
-    fn cells(&self) -> Vec<String> {
+    fn cells(&self, ratios: &[Ratio]) -> Vec<String> {
         let cell = |samples: &Vec<f64>| match samples[..] {
             [] => "-".to_owned(),
             [only] => number(only),
@@ -103,7 +107,12 @@ impl Row {
             }
         };
         let mut cells = vec![self.name.clone(), self.unit.name().to_owned()];
-        cells.extend(self.samples.iter().map(cell).chain([ratio(self.ratio())]));
+        cells.extend(self.samples.iter().map(cell));
+        cells.extend(
+            ratios
+                .iter()
+                .map(|it| ratio(self.ratio(it.columns.clone()))),
+        );
         cells
     }
 }
@@ -136,26 +145,189 @@ fn interleave<T, const N: usize>(
     Ok(samples)
 }
 
-type Section = fn(&[ServerSpec], &Plan) -> Result<Vec<Row>, Failure>;
+/// A server with a setting.
+struct Column {
+    spec: ServerSpec,
+    setting: Setting,
+}
+
+impl Column {
+    fn new(spec: &ServerSpec, setting: Setting) -> Column {
+        let spec = spec.clone();
+        Column { spec, setting }
+    }
+}
+
+fn deploy(columns: &[Column], topology: Topology) -> Result<Vec<Deployment>, Failure> {
+    let start = |it: &Column| Deployment::start(&it.spec, it.setting, topology);
+    columns.iter().map(start).collect()
+}
+
+/// For a section that leaves the settings to the harness, which starts every server like a cache.
+fn specs_of(columns: &[Column]) -> Vec<ServerSpec> {
+    columns.iter().map(|it| it.spec.clone()).collect()
+}
+
+/// The servers that one ratio compares the first server with.
+#[derive(Debug, Clone, Copy)]
+enum Baseline {
+    Peers(Setting),
+    Itself(Setting),
+}
+
+/// A column of ratios, and the columns of its baseline.
+struct Ratio {
+    header: String,
+    columns: Range<usize>,
+}
+
+type Measure = fn(&[Column], &Plan) -> Result<Vec<Row>, Failure>;
+
+struct Section {
+    title: &'static str,
+    /// Of the first server.
+    setting: Setting,
+    baselines: &'static [Baseline],
+    measure: Measure,
+}
+
+const PEER_DEFAULTS: Baseline = Baseline::Peers(Setting::Defaults);
+const PEERS_WITH_FSYNC: Baseline = Baseline::Peers(Setting::Fsync);
+const PEER_CACHES: Baseline = Baseline::Peers(Setting::Cache);
 
 /// The chart shows the first.
-const SECTIONS: [(&str, Section); 5] = [
-    ("Writes with two replicas and an AOF", groups::writes),
-    ("Latency with two replicas and an AOF", groups::latencies),
-    ("CPU time of a single node", alone::cpu_times),
-    ("Recovery of a group", groups::recovery),
-    ("Clusters", clusters::run),
+const SECTIONS: [Section; 8] = [
+    Section {
+        title: "Defaults with two replicas",
+        setting: Setting::Defaults,
+        baselines: &[PEER_DEFAULTS, PEERS_WITH_FSYNC],
+        measure: |columns, plan| rates::run(columns, plan, Topology::TwoReplicas),
+    },
+    Section {
+        title: "Defaults on one node",
+        setting: Setting::Defaults,
+        baselines: &[PEER_DEFAULTS, PEERS_WITH_FSYNC],
+        measure: |columns, plan| rates::run(columns, plan, Topology::OneNode),
+    },
+    Section {
+        title: "Caches with two replicas",
+        setting: Setting::Cache,
+        baselines: &[PEER_CACHES],
+        measure: |columns, plan| rates::run(columns, plan, Topology::TwoReplicas),
+    },
+    Section {
+        title: "Caches on one node",
+        setting: Setting::Cache,
+        baselines: &[PEER_CACHES],
+        measure: |columns, plan| rates::run(columns, plan, Topology::OneNode),
+    },
+    Section {
+        title: "Latency with two replicas",
+        setting: Setting::Defaults,
+        baselines: &[
+            PEER_DEFAULTS,
+            PEERS_WITH_FSYNC,
+            Baseline::Itself(Setting::Cache),
+        ],
+        measure: groups::latencies,
+    },
+    Section {
+        title: "CPU time of a single node",
+        setting: Setting::Cache,
+        baselines: &[PEER_CACHES],
+        measure: |columns, plan| alone::cpu_times(&specs_of(columns), plan),
+    },
+    Section {
+        title: "Recovery of a group",
+        setting: Setting::Defaults,
+        // With their defaults, the peers have no AOF to restart from.
+        baselines: &[PEERS_WITH_FSYNC],
+        measure: groups::recovery,
+    },
+    Section {
+        title: "Clusters",
+        setting: Setting::Cache,
+        baselines: &[PEER_CACHES],
+        measure: |columns, plan| clusters::run(&specs_of(columns), plan),
+    },
 ];
+
+/// The results of one section.
+struct Results {
+    /// The header of each column.
+    servers: Vec<String>,
+    ratios: Vec<Ratio>,
+    rows: Vec<Row>,
+}
+
+impl Results {
+    fn table(&self) -> String {
+        let servers = self.servers.iter().map(String::as_str);
+        let ratios = self.ratios.iter().map(|it| it.header.as_str());
+        let mut table = Table::new(["", "unit"].into_iter().chain(servers).chain(ratios));
+        for row in &self.rows {
+            table.row(row.cells(&self.ratios));
+        }
+        table.text()
+    }
+}
+
+impl Section {
+    fn run(&self, specs: &[ServerSpec], plan: &Plan) -> Result<Results, Failure> {
+        let (first, peers) = specs.split_first().ok_or("no server to measure")?;
+        let (mut columns, mut ratios) = (vec![Column::new(first, self.setting)], Vec::new());
+        for baseline in self.baselines {
+            let (compared, setting) = match *baseline {
+                Baseline::Peers(setting) => (peers, setting),
+                Baseline::Itself(setting) => (&specs[..1], setting),
+            };
+            let start = columns.len();
+            columns.extend(compared.iter().map(|spec| Column::new(spec, setting)));
+            ratios.push(Ratio {
+                header: match self.baselines {
+                    [_] => "ratio".to_owned(),
+                    _ => format!("ratio to {setting}"),
+                },
+                columns: start..columns.len(),
+            });
+        }
+        let servers = columns.iter().map(|it| self.header(it));
+        let servers = servers.collect::<Result<Vec<_>, _>>()?;
+        // A section may pin its thread, which the servers of later ones must not inherit.
+        let rows = std::thread::scope(|scope| {
+            let measure = || (self.measure)(&columns, plan).map_err(|error| error.to_string());
+            scope
+                .spawn(measure)
+                .join()
+                .map_err(|_| "a server has failed")
+        })??;
+        Ok(Results {
+            servers,
+            ratios,
+            rows,
+        })
+    }
+
+    fn header(&self, column: &Column) -> Result<String, Failure> {
+        let version = version(&column.spec)?;
+        Ok(match column.setting == self.setting {
+            true => version,
+            false => format!("{version}, {}", column.setting),
+        })
+    }
+}
 
 /// The results of a run.
 #[derive(Debug)]
 pub struct Report {
+    /// The sections that ran. Each names its host and versions, so that it stays true next to those of another run.
     pub tables: String,
-    pub chart: String,
+    /// Present if the first section ran.
+    chart: Option<String>,
 }
 
 impl Report {
-    /// Replaces the results in the manual.
+    /// Replaces the sections that ran in the manual, and keeps the others.
     ///
     /// # Errors
     /// Fails if its files cannot be written.
@@ -166,53 +338,67 @@ impl Report {
         let (before, rest) = text
             .split_once(MARKERS[0])
             .ok_or("the page has no start marker")?;
-        let (_, after) = rest
+        let (old, after) = rest
             .split_once(MARKERS[1])
             .ok_or("the page has no end marker")?;
+        let tables = merge(old, &self.tables);
         fs::write(
             page,
-            [before, MARKERS[0], &self.tables, MARKERS[1], after].concat(),
+            [before, MARKERS[0], &tables, MARKERS[1], after].concat(),
         )?;
-        Ok(fs::write(docs.join("images/benchmarks.svg"), &self.chart)?)
+        if let Some(chart) = &self.chart {
+            fs::write(docs.join("images/benchmarks.svg"), chart)?;
+        }
+        Ok(())
     }
+}
+
+/// Returns the text of each of [`SECTIONS`] from `new`, or else from `old`.
+fn merge(old: &str, new: &str) -> String {
+    let mut merged = String::new();
+    for section in &SECTIONS {
+        let mut texts = new.split(HEADING).chain(old.split(HEADING));
+        if let Some(text) = texts.find(|it| it.lines().next() == Some(section.title)) {
+            merged.extend([HEADING, text]);
+        }
+    }
+    merged
+}
+
+/// Returns the sections whose titles start with one of `names`, or all if there is no name.
+fn select(names: &[String]) -> Result<Vec<&'static Section>, Failure> {
+    let all: &'static [Section] = &SECTIONS;
+    let is_known = |name: &str| all.iter().any(|it| it.title.starts_with(name));
+    if let Some(name) = names.iter().find(|name| !is_known(name)) {
+        return Err(format!("no section starts with {name}").into());
+    }
+    let is_named = |title: &str| names.iter().any(|name| title.starts_with(name.as_str()));
+    Ok(Vec::from_iter(
+        all.iter()
+            .filter(|it| names.is_empty() || is_named(it.title)),
+    ))
 }
 
 /// Compares the first server with the others.
 ///
 /// # Errors
-/// Fails if a server fails.
+/// Fails if a server fails, or the plan names an unknown section.
 pub fn run(specs: &[ServerSpec], plan: &Plan, progress: impl Fn(&str)) -> Result<Report, Failure> {
-    let names = specs.iter().map(version).collect::<Result<Vec<_>, _>>()?;
+    let origin = format!("Measured on {}, in {} rounds.", host()?, plan.rounds);
     let mut report = Report {
-        tables: format!(
-            "Measured on {}. Each cell has the median, the least and the greatest of {} rounds.\n",
-            host()?,
-            plan.rounds
-        ),
-        chart: String::new(),
+        tables: String::new(),
+        chart: None,
     };
-    for (title, section) in SECTIONS {
-        if !plan.sections.is_empty() && !plan.sections.iter().any(|it| title.starts_with(it)) {
-            continue;
-        }
-        // A section may pin its thread, which the servers of later ones must not inherit.
-        let rows = std::thread::scope(|scope| {
-            let measure = || section(specs, plan).map_err(|error| format!("{title}: {error}"));
-            scope
-                .spawn(measure)
-                .join()
-                .map_err(|_| format!("{title}: a server has failed"))
-        })??;
-        let headers = ["", "unit"]
-            .into_iter()
-            .chain(names.iter().map(String::as_str));
-        let mut table = Table::new(headers.chain(["ratio"]));
-        rows.iter().for_each(|row| table.row(row.cells()));
-        let text = format!("\n### {title}\n\n{}", table.text());
+    for section in select(&plan.sections)? {
+        let title = section.title;
+        let results = section
+            .run(specs, plan)
+            .map_err(|error| format!("{title}: {error}"))?;
+        let text = format!("{HEADING}{title}\n\n{origin}\n\n{}", results.table());
         progress(&text);
         report.tables += &text;
-        if report.chart.is_empty() {
-            report.chart = chart::draw(title, &names, &rows);
+        if title == SECTIONS[0].title {
+            report.chart = Some(chart::draw(title, &results.servers, &results.rows));
         }
     }
     Ok(report)
@@ -255,12 +441,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_ratio_is_to_the_better_peer() {
-        let samples = || vec![vec![9.0, 1.0, 4.0], vec![2.0], vec![8.0], vec![]];
-        assert_eq!(Row::new("rate", Unit::PerSecond, samples()).ratio(), 0.5);
+    fn the_ratio_is_to_the_better_peer_of_its_baseline() {
+        let samples = || vec![vec![9.0, 1.0, 4.0], vec![2.0], vec![8.0], vec![], vec![1.0]];
+        let rate = Row::new("rate", Unit::PerSecond, samples());
+        assert_eq!(rate.ratio(1..4), 0.5);
+        assert_eq!(rate.ratio(4..5), 4.0);
         let time = Row::new("time", Unit::Seconds, samples());
-        assert_eq!(time.ratio(), 2.0);
-        assert_eq!(time.cells()[2], "4.00 (1.00 to 9.00)");
+        assert_eq!(time.ratio(1..4), 2.0);
+        assert_eq!(time.cells(&[])[2], "4.00 (1.00 to 9.00)");
+    }
+
+    #[test]
+    fn a_run_replaces_only_its_sections() {
+        let text = |at: usize, run: &str| format!("{HEADING}{}\n\n{run}\n", SECTIONS[at].title);
+        let old = [text(1, "old"), text(2, "old")].concat();
+        let new = [text(0, "new"), text(2, "new")].concat();
+        let merged = [text(0, "new"), text(1, "old"), text(2, "new")].concat();
+        assert_eq!(merge(&old, &new), merged);
+    }
+
+    #[test]
+    fn sections_are_selected_by_the_start_of_their_titles() {
+        let count = |name: &str| select(&[name.to_owned()]).ok().map(|it| it.len());
+        assert_eq!(count("Defaults"), Some(2));
+        assert_eq!(count("Caches on"), Some(1));
+        assert_eq!(count("Unknown"), None);
     }
 
     #[test]

@@ -124,7 +124,7 @@ pub use message::{
 pub use primary::{Authority, Reason, ReplicationProgress, ShutdownOutcome};
 pub use progress::{Cause, FailoverRecord, Stage, Step, SwitchoverState};
 pub use replica::TIMEOUT_MS as SWITCHOVER_TIMEOUT_MS;
-pub use settings::{MinInSync, Settings, ShardSize, Timeout, TwoNodePolicy};
+pub use settings::{MinInSync, Settings, ShardSize, Timeout, TwoNodePolicy, size_allowance_ms};
 pub use standing::Standing;
 pub use voter::LEASE_MAX_MS;
 pub use voter_sets::VoterSets;

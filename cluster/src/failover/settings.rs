@@ -135,3 +135,9 @@ impl Default for Settings {
         }
     }
 }
+
+/// Returns the time that a replica or a disk gets for `bytes` of writes, on top of its timeout.
+pub fn size_allowance_ms(bytes: u64) -> u64 {
+    const BYTES_PER_SECOND: u64 = 10 << 20;
+    bytes.saturating_mul(1000) / BYTES_PER_SECOND
+}

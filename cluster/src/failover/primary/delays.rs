@@ -7,13 +7,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::in_sync::ReplicationProgress;
 use super::lags::STALL_MS;
-use crate::failover::{Context, LocalView};
+use crate::failover::{Context, DataState, LocalView, size_allowance_ms};
 use crate::id::NodeId;
 
 /// A longer `isr-timeout` extends all [`Limits`], but a shorter one would let scheduling noise reach them.
 const TIMEOUT_MIN_MS: u64 = 1000;
-/// A replica gets one second for this many unconfirmed bytes, as in the grace period after a large write.
-const BYTES_PER_SECOND: u64 = 10 << 20;
 
 /// The recent waits for a primary's replicas, and the replicas that are out of the in-sync set because of them.
 #[derive(Debug, Default)]
@@ -104,7 +102,7 @@ impl Waits {
                 offset,
                 since: now,
                 until: now,
-                excused_ms: allowance_ms + (offset - acked).saturating_mul(1000) / BYTES_PER_SECOND,
+                excused_ms: allowance_ms + size_allowance_ms(offset - acked),
             });
         }
     }
@@ -162,8 +160,7 @@ impl Delays {
         let limits = Limits::of(cx.local);
         let is_available = |it: &NodeId| !self.excludes(*it) && !cx.detector.suspects_node(*it);
         let available = Vec::from_iter(self.members.iter().copied().filter(is_available));
-        let can_replace =
-            |replica, others: &[NodeId]| can_replace(replica, others, min_insync, cx.local);
+        let can_replace = |replica, others: &[NodeId]| can_replace(replica, others, min_insync, cx);
         let is_slow = |&replica: &NodeId, least_ms: u64| {
             let delays = self.waits.get(&replica).and_then(|it| it.delays_ms(limits));
             delays.is_some_and(|(total_ms, mean_ms)| {
@@ -187,9 +184,15 @@ impl Delays {
     }
 }
 
-/// Returns whether the `others` keep the promises of the set without `replica`: `min_insync` nodes, a second copy, and a
-/// copy that survives the loss of the primary's region.
-fn can_replace(replica: NodeId, others: &[NodeId], min_insync: usize, local: &LocalView) -> bool {
-    let is_remote = |node: &NodeId| !local.are_neighbours(local.id(), *node);
-    others.len() + 1 >= min_insync.max(2) && (!is_remote(&replica) || others.iter().any(is_remote))
+/// Returns whether the `others` keep the promises of the set without `replica`: `min_insync` nodes, a second copy and a
+/// successor, the last two also after the loss of the primary's region.
+fn can_replace(replica: NodeId, others: &[NodeId], min_insync: usize, cx: &Context<'_>) -> bool {
+    let is_remote = |node| !cx.local.are_neighbours(cx.local.id(), node);
+    let is_promotable = |node| cx.reported_data(node).is_some_and(DataState::is_promotable);
+    // One node must have both properties: a remote copy that is never promoted cannot take over from a lost region.
+    let is_substitute = |&other: &NodeId| {
+        (is_remote(other) || !is_remote(replica))
+            && (is_promotable(other) || !is_promotable(replica))
+    };
+    others.len() + 1 >= min_insync && others.iter().any(is_substitute)
 }

@@ -3,7 +3,10 @@
 use super::*;
 use crate::location::Location;
 
-const MINUTE_MS: u64 = 60_000;
+/// Two windows. The paces repeat and older waits are forgotten, so a replica that has stayed this long stays for good.
+const STEADY_MS: u64 = 10_000;
+/// More than a window and the time to recover, so a replica that flaps would leave and return within it.
+const CYCLE_MS: u64 = 20_000;
 
 /// How a replica confirms writes.
 #[derive(Debug, Clone, Copy)]
@@ -87,7 +90,7 @@ fn a_replica_that_keeps_delaying_replies_leaves() {
 #[test]
 fn rare_or_short_delays_remove_no_replica() {
     for pace in [pausing(900, 3000, 0), pausing(150, 200, 0)] {
-        Fixture::durable().assert_stable([PROMPT, pace], MINUTE_MS);
+        Fixture::durable().assert_stable([PROMPT, pace], STEADY_MS);
     }
 }
 
@@ -98,7 +101,7 @@ fn a_longer_isr_timeout_tolerates_longer_delays() {
         isr_timeout_ms: 5000,
         ..fixture.settings
     });
-    fixture.assert_stable([PROMPT, pausing(700, 725, 0)], MINUTE_MS);
+    fixture.assert_stable([PROMPT, pausing(700, 725, 0)], 3 * STEADY_MS);
 }
 
 #[test]
@@ -110,7 +113,7 @@ fn replicas_that_are_about_equally_slow_stay() {
         [Pace::Behind(175), Pace::Behind(250)],
         [Pace::Behind(500), Pace::Behind(800)],
     ] {
-        Fixture::durable().assert_stable(paces, MINUTE_MS);
+        Fixture::durable().assert_stable(paces, STEADY_MS);
     }
 }
 
@@ -122,13 +125,13 @@ fn a_replica_that_has_just_joined_does_not_count_as_quicker() {
     assert_eq!(fixture.write([PAUSING; 2], 10_000), [[2]]);
     fixture.differing.clear();
     fixture.is_linked[1] = true;
-    assert_eq!(fixture.write([PAUSING; 2], MINUTE_MS), [[1, 2]]);
+    assert_eq!(fixture.write([PAUSING; 2], CYCLE_MS), [[1, 2]]);
 }
 
 #[test]
 fn delays_do_not_count_while_the_primary_stalls() {
     let mut fixture = Fixture::durable();
-    for _ in 0..30 {
+    for _ in 0..5 {
         fixture.assert_stable([PROMPT, PAUSING], 2000);
         fixture.now += 225;
     }
@@ -138,7 +141,7 @@ fn delays_do_not_count_while_the_primary_stalls() {
 fn delays_do_not_count_in_a_grace_period() {
     let mut fixture = Fixture::durable();
     fixture.is_isr_timeout_extended = true;
-    fixture.assert_stable([PROMPT, PAUSING], MINUTE_MS);
+    fixture.assert_stable([PROMPT, PAUSING], STEADY_MS);
     fixture.is_isr_timeout_extended = false;
     fixture.assert_stable([PROMPT, PAUSING], 2000);
 }
@@ -146,20 +149,20 @@ fn delays_do_not_count_in_a_grace_period() {
 #[test]
 fn large_writes_may_take_longer() {
     let mut fixture = Fixture::durable();
-    let sets = fixture.write_each_tick(2 << 20, [PROMPT, PAUSING], MINUTE_MS);
+    let sets = fixture.write_each_tick(2 << 20, [PROMPT, PAUSING], STEADY_MS);
     assert!(sets.is_empty(), "{sets:?}");
 }
 
 #[test]
 fn a_distant_replica_may_be_a_round_trip_behind() {
     let mut fixture = Fixture::in_regions(["a", "b", "c"], [0, 0, 3]);
-    fixture.assert_stable([PROMPT, Pace::Behind(325)], MINUTE_MS);
+    fixture.assert_stable([PROMPT, Pace::Behind(325)], STEADY_MS);
 }
 
 #[test]
 fn the_last_copy_in_another_region_stays() {
     let paces = [PROMPT, pausing(700, 725, 0)];
-    Fixture::in_regions(["a", "a", "b"], [0; 3]).assert_stable(paces, MINUTE_MS);
+    Fixture::in_regions(["a", "a", "b"], [0; 3]).assert_stable(paces, STEADY_MS);
     for regions in [["a", "b", "b"], ["a", "b", "c"], ["a", "b", "a"]] {
         let mut fixture = Fixture::in_regions(regions, [0; 3]);
         assert_eq!(fixture.write(paces, 5000), [[1]], "{regions:?}");
@@ -167,10 +170,31 @@ fn the_last_copy_in_another_region_stays() {
 }
 
 #[test]
+fn the_last_promotable_replica_stays() {
+    for regions in [["a", "a", "a"], ["a", "b", "b"]] {
+        let mut fixture = Fixture::in_regions(regions, [0; 3]);
+        let paces = [PROMPT, pausing(700, 725, 0)];
+        fixture.priorities[1] = Priority::Never;
+        fixture.assert_stable(paces, STEADY_MS);
+        fixture.priorities[2] = Priority::Never;
+        assert_eq!(fixture.write(paces, 5000), [[1]], "{regions:?}");
+    }
+}
+
+#[test]
+fn a_slow_replica_returns_when_no_other_one_is_promotable() {
+    let mut fixture = Fixture::durable();
+    fixture.priorities[1] = Priority::Unfit(100);
+    assert_eq!(fixture.write([PROMPT, PAUSING], 5000), [[1]]);
+    fixture.priorities[1] = Priority::Never;
+    assert_eq!(fixture.write([PROMPT, PAUSING], STEADY_MS), [[1, 2]]);
+}
+
+#[test]
 fn a_slow_replica_stays_if_min_insync_needs_it() {
     let mut fixture = Fixture::durable();
     fixture.require_nodes(3);
-    fixture.assert_stable([PROMPT, PAUSING], MINUTE_MS);
+    fixture.assert_stable([PROMPT, PAUSING], STEADY_MS);
     assert_eq!(fixture.gate_effects, []);
 }
 
@@ -178,7 +202,7 @@ fn a_slow_replica_stays_if_min_insync_needs_it() {
 fn the_last_replica_stays_however_slow_it_is() {
     let mut fixture = Fixture::durable();
     fixture.is_linked[1] = false;
-    assert_eq!(fixture.write([STOPPED, PAUSING], MINUTE_MS), [[2]]);
+    assert_eq!(fixture.write([STOPPED, PAUSING], CYCLE_MS), [[2]]);
 }
 
 #[test]
@@ -193,7 +217,7 @@ fn a_slow_replica_returns_before_the_other_one_is_removed() {
         }
         assert_eq!(fixture.write([PROMPT, PAUSING], 5000), [[1]]);
         fixture.is_linked[1] = false;
-        let sets = fixture.write([STOPPED, PAUSING], MINUTE_MS);
+        let sets = fixture.write([STOPPED, PAUSING], CYCLE_MS);
         assert_eq!(sets, [vec![1, 2], vec![2]]);
     }
 }
@@ -201,9 +225,9 @@ fn a_slow_replica_returns_before_the_other_one_is_removed() {
 #[test]
 fn a_slow_replica_stays_out_until_it_has_recovered() {
     let mut fixture = Fixture::durable();
-    assert_eq!(fixture.write([PROMPT, PAUSING], 5 * MINUTE_MS), [[1]]);
+    assert_eq!(fixture.write([PROMPT, PAUSING], CYCLE_MS), [[1]]);
     // These delays would not have removed it.
-    fixture.assert_stable([PROMPT, pausing(300, 1000, 0)], MINUTE_MS);
+    fixture.assert_stable([PROMPT, pausing(300, 1000, 0)], CYCLE_MS);
     fixture.assert_stable([PROMPT; 2], 10_000);
     assert_eq!(fixture.gate_effects, [GateEffect::Await(vec![1])]);
     assert_eq!(fixture.write([PROMPT; 2], 6000), [[1, 2]]);

@@ -29,6 +29,7 @@ struct Fixture {
     cycles_away: [u64; 3],
     /// What the heartbeats of each node report.
     impairments: [Option<Impairment>; 3],
+    priorities: [Priority; 3],
     /// The effects so far on the reply gate, which holds replies until writes are durable.
     gate_effects: Vec<GateEffect>,
     proposed: Vec<Change>,
@@ -94,6 +95,7 @@ impl Fixture {
             is_isr_timeout_extended: false,
             cycles_away: [0; 3],
             impairments: [None; 3],
+            priorities: [Priority::Fit(100); 3],
             gate_effects: Vec::new(),
             proposed: Vec::new(),
         };
@@ -184,7 +186,10 @@ impl Fixture {
         for number in 1..3 {
             let report = Report {
                 seq: seq(self.now),
-                data: Some(data_state(true)),
+                data: Some(DataState {
+                    priority: self.priorities[number],
+                    ..data_state(true)
+                }),
                 suspects: Vec::new(),
             };
             let mut ping_seq = self.failover.local.seq();

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use almandine_catalog::CommandIndex;
-use almandine_catalog::params::Params;
+use almandine_catalog::params::{Params, PasswordHash};
 
 use super::Reason;
 use super::log::{Event, Log};
@@ -142,10 +142,10 @@ impl Accounts {
 }
 
 fn accepts_less(new: &User, old: &User) -> bool {
-    let mut token_rules = old.token_rules().iter();
+    let (mut passwords, mut token_rules) = (old.passwords().iter(), old.token_rules().iter());
+    let is_removed = |hash: &PasswordHash| !new.passwords().contains(hash);
     old.is_enabled
         && (!new.is_enabled
-            || (old.is_nopass && !new.is_nopass)
-            || old.passwords().iter().any(|it| !new.accepts_password(it))
-            || token_rules.any(|it| !new.has_token_rule(it.text())))
+            || (!new.is_nopass && (old.is_nopass || passwords.any(is_removed)))
+            || token_rules.any(|it| !new.token_rules().contains(it)))
 }

@@ -1,6 +1,6 @@
 //! Command permissions of a selector.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use almandine_catalog::{Acl, Args, CommandId, CommandIndex, Flags};
 
@@ -15,10 +15,18 @@ pub(super) struct Commands {
     bits: Vec<u64>,
     /// Whether the rules start with `+@all` rather than `-@all`.
     starts_with_all: bool,
-    /// The rules after `+@all` or `-@all`, as shown by ACL LIST.
-    rules: Vec<String>,
+    /// The rules after `+@all` or `-@all`, by the name that follows their sign.
+    rules: BTreeMap<String, Rule>,
+    next_position: u64,
     /// Commands that are allowed only with specific first arguments (lowercase).
-    first_arguments: BTreeMap<CommandId, Vec<Vec<u8>>>,
+    first_arguments: BTreeMap<CommandId, BTreeSet<Vec<u8>>>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Rule {
+    /// Orders the rules in ACL LIST.
+    position: u64,
+    is_allowed: bool,
 }
 
 impl Commands {
@@ -28,7 +36,8 @@ impl Commands {
             index,
             bits: vec![0; index.count().div_ceil(64)],
             starts_with_all: false,
-            rules: Vec::new(),
+            rules: BTreeMap::new(),
+            next_position: 0,
             first_arguments: BTreeMap::new(),
         }
     }
@@ -86,9 +95,7 @@ impl Commands {
             }
             if self.index[command].subcommands().is_empty() {
                 let known = self.first_arguments.entry(command).or_default();
-                if !known.contains(&first) {
-                    known.push(first);
-                }
+                known.insert(first);
                 self.push_rule(&lowercase, true);
                 return Ok(());
             }
@@ -118,26 +125,33 @@ impl Commands {
             true => "+@all".to_owned(),
             false => "-@all".to_owned(),
         };
-        for rule in &self.rules {
-            text.push(' ');
-            text.push_str(rule);
+        let mut rules = Vec::from_iter(&self.rules);
+        rules.sort_unstable_by_key(|(_, rule)| rule.position);
+        for (name, rule) in rules {
+            text.push_str(if rule.is_allowed { " +" } else { " -" });
+            text.push_str(name);
         }
         text
     }
 
     /// Drops the rules that name a command that we lack.
     pub(super) fn drop_absent(&mut self) {
-        self.rules.retain(|rule| !is_absent(&rule[1..]));
+        self.rules.retain(|name, _| !is_absent(name));
     }
 
     /// Appends a rule and drops the ones it supersedes: those for the same name or one of its subcommands.
     fn push_rule(&mut self, name: &str, is_allowed: bool) {
-        self.rules.retain(|rule| {
-            let rest = rule[1..].strip_prefix(name);
-            !rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('|'))
-        });
-        let sign = if is_allowed { '+' } else { '-' };
-        self.rules.push(format!("{sign}{name}"));
+        // `}` is the character after `|`.
+        let subcommands = format!("{name}|")..format!("{name}}}");
+        self.rules
+            .extract_if(subcommands, |_, _| true)
+            .for_each(drop);
+        let rule = Rule {
+            position: self.next_position,
+            is_allowed,
+        };
+        self.rules.insert(name.to_owned(), rule);
+        self.next_position += 1;
     }
 
     fn set_with_subcommands(&mut self, id: CommandId, is_allowed: bool) {

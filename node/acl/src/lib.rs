@@ -9,6 +9,7 @@
 //!   shared.rs   cluster-wide users and roles    absent.rs commands that only other servers have
 //!   member.rs   logins of members                 protection.rs   what members prove without a cluster secret
 //!   definitions.rs   edits of the configured users      rewrite.rs   users in CONFIG REWRITE
+//!   ordered_set.rs   a user's passwords and token rules
 //! ```
 //!
 //! Before any command handler runs, the engine checks the request with this crate. Requests of unrestricted
@@ -29,6 +30,7 @@ mod keys;
 mod log;
 mod login;
 pub mod member;
+mod ordered_set;
 mod protection;
 pub mod rewrite;
 mod role;
@@ -47,6 +49,7 @@ pub use definitions::Definitions;
 pub use keys::Permissions;
 pub use log::{Context, Entry, Event};
 pub use login::{Access, Login};
+pub use ordered_set::OrderedSet;
 pub use protection::{PASSWORDS_MAX, Protection};
 pub use role::Role;
 use rules::join_selectors;

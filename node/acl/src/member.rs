@@ -89,8 +89,9 @@ impl AclSnapshot {
         };
         let describe = |user: &Arc<User>| {
             let lines = user.login_lines();
-            let logins = lines.iter().enumerate().map(|(at, line)| {
-                let password = user.passwords().get(at);
+            let mut passwords = user.passwords().iter();
+            let logins = lines.iter().map(|line| {
+                let password = passwords.next();
                 (
                     digest(line),
                     password.is_some_and(|&it| is_in_use(user, it)),

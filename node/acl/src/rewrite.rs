@@ -50,8 +50,9 @@ pub fn rewrite_configuration(
 /// Returns `params` without the passwords that a command has taken from the default user.
 pub fn with_current_passwords(params: &Params, acl: &AclSnapshot) -> Params {
     let (mut current, empty) = (params.clone(), Params::default());
-    let passwords = acl.user(DEFAULT_USER).map_or(&[][..], |it| it.passwords());
-    if !passwords.contains(&PasswordHash::of(params.requirepass_accepted.as_bytes())) {
+    let passwords = acl.user(DEFAULT_USER).map(|it| it.passwords());
+    let accepted = PasswordHash::of(params.requirepass_accepted.as_bytes());
+    if passwords.is_none_or(|it| !it.contains(&accepted)) {
         current.requirepass_accepted = empty.requirepass_accepted;
     }
     if !matches_requirepass(acl, params) {
@@ -60,7 +61,7 @@ pub fn with_current_passwords(params: &Params, acl: &AclSnapshot) -> Params {
     }
     // A member may know only the hash of a password that was set on another. With an ACL file, nothing else would store it.
     // Without one, a `user` line would, but that conflicts with the next `requirepass` that an operator enters.
-    if let Some(first) = passwords.first()
+    if let Some(first) = passwords.and_then(|it| it.first())
         && params.runs_raft()
         && current.default_password().is_none()
         && (params.aclfile.is_empty() || !defines_default_user(params))

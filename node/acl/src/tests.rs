@@ -78,6 +78,32 @@ fn rules_for_commands_that_we_lack_are_kept_and_change_no_permission() {
 }
 
 #[test]
+fn lists_keep_the_order_of_their_rules_without_repetitions() {
+    let line = |rules: &str| {
+        let acl = acl(&["role a +get", "role b +set", &format!("user bob {rules}")]);
+        String::from_utf8(acl.user(b"bob").unwrap().line(RuleFormat::File)).unwrap()
+    };
+    let [x, y, z] = ["0", "1", "2"].map(|digit| digit.repeat(64));
+    for (rules, expected) in [
+        (
+            format!("#{y} #{z} #{x} #{y} !{z} #{z}"),
+            format!(" #{y} #{x} #{z} "),
+        ),
+        (
+            "token:c=2 token:c=1 token:c=2 role=b,a,b".to_owned(),
+            " token:c=2 token:c=1 role=b,a ".to_owned(),
+        ),
+        (
+            "+setex +get +set|k +config|get -set +config -get".to_owned(),
+            " -@all +setex -set +config -get".to_owned(),
+        ),
+    ] {
+        let shown = line(&rules);
+        assert!(shown.contains(&expected), "{shown}");
+    }
+}
+
+#[test]
 fn a_misspelled_command_is_still_rejected() {
     for rule in ["-flushal", "-module|lod", "+module|lod", "-graph.a b"] {
         let changed = acl(&[]).set_user(b"bob", [rule.as_bytes()].into_iter(), defaults());

@@ -7,7 +7,7 @@ use super::rules::has_blanks;
 pub(super) const BY_NAME: &str = "token";
 
 /// `token`, or `token:CLAIM=VALUE`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TokenRule(String);
 
 impl TokenRule {

@@ -1,6 +1,6 @@
 //! An ACL user: credentials and permissions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use almandine_catalog::CommandIndex;
@@ -9,6 +9,7 @@ use almandine_catalog::params::PasswordHash;
 
 use super::decisions::Decisions;
 use super::keys::Permissions;
+use super::ordered_set::OrderedSet;
 use super::role::{self, Role, write_selectors};
 use super::selector::{RuleFormat, Selector};
 use super::token_rule::TokenRule;
@@ -24,9 +25,9 @@ pub struct User {
     pub is_nopass: bool,
     /// Kept only to be written back to files: RESTORE payloads are always validated.
     skips_sanitizing: bool,
-    passwords: Vec<PasswordHash>,
+    passwords: OrderedSet<PasswordHash>,
     /// A token logs in if it satisfies one of these.
-    token_rules: Vec<TokenRule>,
+    token_rules: OrderedSet<TokenRule>,
     /// The root selector, followed by those given in parentheses.
     pub selectors: Vec<Arc<Selector>>,
     /// Names of roles.
@@ -47,8 +48,8 @@ impl User {
             is_enabled: false,
             is_nopass: false,
             skips_sanitizing: false,
-            passwords: Vec::new(),
-            token_rules: Vec::new(),
+            passwords: OrderedSet::new(),
+            token_rules: OrderedSet::new(),
             selectors: vec![Arc::new(Selector::new(defaults))],
             roles: Vec::new(),
             effective_selectors: Vec::new(),
@@ -70,31 +71,24 @@ impl User {
         match rule.to_ascii_lowercase().as_slice() {
             b"on" => self.is_enabled = true,
             b"off" => self.is_enabled = false,
-            b"nopass" => (self.is_nopass, self.passwords) = (true, Vec::new()),
-            b"resetpass" => (self.is_nopass, self.passwords) = (false, Vec::new()),
+            b"nopass" => (self.is_nopass, self.passwords) = (true, OrderedSet::new()),
+            b"resetpass" => (self.is_nopass, self.passwords) = (false, OrderedSet::new()),
             b"skip-sanitize-payload" => self.skips_sanitizing = true,
             b"sanitize-payload" => self.skips_sanitizing = false,
             b"resetroles" => self.roles.clear(),
             b"resettoken" => self.token_rules.clear(),
             b"token" | [b't', b'o', b'k', b'e', b'n', b':', ..] => {
-                let rule = TokenRule::parse(rule)?;
-                if !self.token_rules.contains(&rule) {
-                    self.token_rules.push(rule);
-                }
+                self.token_rules.insert(TokenRule::parse(rule)?);
             }
             b"reset" => *self = User::new(&self.name, self.serial, defaults),
             [b'r', b'o', b'l', b'e', b'=', ..] => {
                 let names = rule[5..].split(|byte| *byte == b',');
-                let mut roles: Vec<Vec<u8>> = Vec::new();
-                for name in names.map(<[u8]>::to_vec) {
-                    if name.is_empty() {
-                        return Err(RuleError::Syntax);
-                    }
-                    if !roles.contains(&name) {
-                        roles.push(name);
-                    }
+                if names.clone().any(<[u8]>::is_empty) {
+                    return Err(RuleError::Syntax);
                 }
-                self.roles = roles;
+                let mut seen = BTreeSet::new();
+                let distinct = names.filter(|name| seen.insert(*name));
+                self.roles = distinct.map(<[u8]>::to_vec).collect();
             }
             [b'>', ..] => self.add_password(PasswordHash::of(&rule[1..])),
             [b'#', ..] => {
@@ -115,15 +109,13 @@ impl User {
 
     fn add_password(&mut self, hash: PasswordHash) {
         self.is_nopass = false;
-        if !self.passwords.contains(&hash) {
-            self.passwords.push(hash);
-        }
+        self.passwords.insert(hash);
     }
 
     fn remove_password(&mut self, hash: PasswordHash) -> Result<(), RuleError> {
-        let index = self.passwords.iter().position(|known| *known == hash);
         self.passwords
-            .remove(index.ok_or(RuleError::NoSuchPassword)?);
+            .remove(&hash)
+            .ok_or(RuleError::NoSuchPassword)?;
         Ok(())
     }
 
@@ -152,27 +144,33 @@ impl User {
     /// Describes each way to log in as this user, with the permissions that it gives. They are in the order of
     /// [`User::passwords`], followed by the token rules.
     pub(super) fn login_lines(&self) -> Vec<Vec<u8>> {
-        let line = |passwords, token_rules| {
-            let user = User {
-                passwords,
-                token_rules,
-                selectors: Selector::normalised(&self.effective_selectors),
-                roles: Vec::new(),
-                skips_sanitizing: false,
-                ..self.clone()
-            };
-            user.line(RuleFormat::File)
-        };
-        match (self.is_enabled, self.is_nopass) {
-            (false, _) => Vec::new(),
-            (true, true) => vec![line(Vec::new(), Vec::new())],
-            (true, false) => {
-                let passwords = self.passwords.iter().map(|it| line(vec![*it], Vec::new()));
-                let rules = self.token_rules.iter().cloned();
-                let tokens = rules.map(|it| line(Vec::new(), vec![it]));
-                passwords.chain(tokens).collect()
-            }
+        if !self.is_enabled {
+            return Vec::new();
         }
+        // This copy has one credential at a time.
+        let mut user = User {
+            passwords: OrderedSet::new(),
+            token_rules: OrderedSet::new(),
+            selectors: Selector::normalised(&self.effective_selectors),
+            roles: Vec::new(),
+            skips_sanitizing: false,
+            ..self.clone()
+        };
+        if self.is_nopass {
+            return vec![user.line(RuleFormat::File)];
+        }
+        let mut lines = Vec::new();
+        for hash in self.passwords.iter() {
+            user.passwords.insert(*hash);
+            lines.push(user.line(RuleFormat::File));
+            user.passwords.clear();
+        }
+        for rule in self.token_rules.iter() {
+            user.token_rules.insert(rule.clone());
+            lines.push(user.line(RuleFormat::File));
+            user.token_rules.clear();
+        }
+        lines
     }
 
     /// Returns whether the user is allowed everything, so that checks can be skipped.
@@ -216,11 +214,11 @@ impl User {
     }
 
     /// Returns the SHA-256 hashes of the passwords.
-    pub fn passwords(&self) -> &[PasswordHash] {
+    pub fn passwords(&self) -> &OrderedSet<PasswordHash> {
         &self.passwords
     }
 
-    pub fn token_rules(&self) -> &[TokenRule] {
+    pub fn token_rules(&self) -> &OrderedSet<TokenRule> {
         &self.token_rules
     }
 
@@ -235,10 +233,10 @@ impl User {
             line.push(b' ');
             line.extend_from_slice(flag.as_bytes());
         }
-        for hash in &self.passwords {
+        for hash in self.passwords.iter() {
             line.extend(format!(" #{hash}").into_bytes());
         }
-        for rule in &self.token_rules {
+        for rule in self.token_rules.iter() {
             line.push(b' ');
             line.extend_from_slice(rule.text().as_bytes());
         }

@@ -12,7 +12,7 @@ use foldhash::HashMap;
 /// After this time a subscription holds no message back, so that an outage of the subscriber's shard stops no publisher.
 const HOLD_MAX_MS: u64 = 500;
 /// The limits of one connection. Its further or longer channels hold nothing back.
-const CHANNELS_MAX: usize = 64;
+pub(crate) const CHANNELS_MAX: usize = 64;
 const NAME_MAX: usize = 512;
 
 /// Shared by all workers of a node.

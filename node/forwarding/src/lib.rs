@@ -6,11 +6,13 @@
 //!   policy.rs    how each command is treated         recent.rs   messages that a subscriber may have missed
 //!   script.rs    the digests of scripts              migrations.rs  the form in which a token travels
 //!   receipts.rs  the replies to writes, which travel with them in the journal
+//!   patterns.rs  the pub/sub patterns that match a channel
 //! ```
 //!
 //! Architecture invariant: this crate has no socket, thread or clock, and sees commands only through a `CommandIndex`.
 
 mod migrations;
+pub mod patterns;
 pub mod policy;
 pub mod receipts;
 pub mod recent;

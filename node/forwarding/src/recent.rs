@@ -1,13 +1,13 @@
 //! The latest pub/sub messages. After a failover, publishers can reach the new primary before the subscribers do.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use almandine_catalog::channels::Kind;
 use almandine_cluster::replication_ids::Id;
 use almandine_protocol::Reply;
-use almandine_storage::primitives::glob::{self, Glob};
 use foldhash::HashSet;
 
+use crate::patterns::PatternIndex;
 use crate::state::Subscription;
 use crate::wire::Position;
 
@@ -86,8 +86,10 @@ impl RecentMessages {
         };
         let channels: HashSet<&[u8]> = names(Kind::Channel).collect();
         let shard_channels: HashSet<&[u8]> = names(Kind::Shard).collect();
-        let patterns =
-            BTreeMap::from_iter(names(Kind::Pattern).map(|name| (name, Glob::new(name))));
+        let mut patterns = PatternIndex::default();
+        for name in names(Kind::Pattern) {
+            patterns.insert(name);
+        }
         let mut write = |words: &[&[u8]]| {
             reply.push(words.len());
             words.iter().for_each(|word| reply.bulk(word));
@@ -110,15 +112,15 @@ impl RecentMessages {
             if exact.contains(&**channel) {
                 write(&[kind.message().as_bytes(), channel, payload]);
             }
-            for (pattern, glob) in glob::candidates(&patterns, channel) {
-                if *kind == Kind::Channel && glob.matches(channel) {
+            if *kind == Kind::Channel {
+                patterns.for_each_match(channel, |pattern| {
                     write(&[
                         Kind::Pattern.message().as_bytes(),
                         pattern,
                         channel,
                         payload,
                     ]);
-                }
+                });
             }
         }
     }

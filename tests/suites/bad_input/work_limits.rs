@@ -168,6 +168,9 @@ fn long_lists_of_streams_prefixes_and_rules_take_linear_time() {
         "CONFIG SET notify-keyspace-events Kn$",
         "XREAD BLOCK 1 STREAMS<< s^^>>N<< $>>N",
         "ACL SETUSER user<< ~k^^:* &c^^:*>>N",
+        "ACL SETUSER logins on<< >p^^ token:c=^^>>N",
+        "ACL SETUSER logins<< <p^^>>N",
+        "ACL SETUSER commands<< +select|^^ +graph.^^>>N",
     ] {
         accepted(&node, template, LONG_LIST);
     }
@@ -180,12 +183,24 @@ fn long_lists_of_streams_prefixes_and_rules_take_linear_time() {
 fn publish_skips_the_patterns_that_cannot_match() {
     let node = start();
     let mut subscriber = node.client();
-    assert!(!call(&mut subscriber, "PSUBSCRIBE<< user.^^.*>>N", 50_000).is_error());
+    let patterns = "PSUBSCRIBE<< user.^^.* user.*.^^ *:^^>>N";
+    assert!(!call(&mut subscriber, patterns, 20_000).is_error());
     accepted(&node, "CONFIG SET busy-reply-threshold 0", 0);
     let script = "EVAL for\ti=1,50000\tdo\tredis.call('PUBLISH','user.'..i,1)end 0";
     accepted(&node, script, 0);
     let receivers = call(&mut node.client(), "PUBLISH user.777.login 1", 0);
     assert_eq!(receivers, Value::Integer(1));
+    let receivers = call(&mut node.client(), "PUBLISH user.777.login.5 1", 0);
+    assert_eq!(receivers, Value::Integer(2));
+}
+
+#[test]
+fn fields_of_a_query_are_not_compared_with_all_infields() {
+    let node = start();
+    accepted(&node, "FT.CREATE index SCHEMA<< f^^ TEXT>>20", 0);
+    let search =
+        "FT.SEARCH index <<@f0|f1|f2|f3|f4|f5|f6|f7|f8|f9:word\t>>800 INFIELDS 60000<< g^^>>N";
+    accepted(&node, search, 60_000);
 }
 
 #[test]

@@ -236,6 +236,27 @@ fn the_quarantine_file_of_a_pipeline_over_several_slots_can_be_replayed() {
 }
 
 #[test]
+fn long_transaction_runs_on_the_shard_of_keys_that_come_last() {
+    let cluster = Deployment::cluster(durable(&[]), 2, 0);
+    let [a, b] = [0, 1].map(|shard| cluster.tag(shard));
+    let mut client = cluster.connect();
+    let long = "x".repeat(20_000);
+    let echoed = client.call(&format!("ECHO {long}"));
+    for (keys, reply) in [
+        ([&a, &a], format!("[{echoed}, 1, 2]")),
+        ([&b, &b], format!("[{echoed}, 1, 2]")),
+        ([&a, &b], CROSS_SLOT.to_owned()),
+    ] {
+        client.check("MULTI", "OK");
+        client.check(&format!("ECHO {long}"), "QUEUED");
+        for key in keys {
+            client.check(&format!("INCR {key}"), "QUEUED");
+        }
+        client.check("EXEC", &reply);
+    }
+}
+
+#[test]
 fn info_has_the_valkey_version() {
     let cluster = Deployment::cluster(durable(&["--valkey-version", "9.0.0"]), 2, 0);
     for request in ["INFO", "INFO server", "INFO all"] {

@@ -8,7 +8,7 @@ use crate::params::kind::{AnyBytes, Bytes, Kind};
 use crate::params::{ParamError, Params};
 
 /// The SHA-256 of a password. Displays as 64 hex digits.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PasswordHash([u8; 32]);
 
 impl PasswordHash {

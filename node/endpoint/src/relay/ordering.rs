@@ -3,6 +3,7 @@
 use almandine_catalog::Args;
 
 use super::Relay;
+use crate::pending::CHANNELS_MAX;
 
 /// How soon a PUBLISH that was held back is tried again.
 pub(super) const RETRY_MS: u64 = 1;
@@ -22,7 +23,7 @@ impl Relay {
         let claims = &mut self.claims;
         self.backlog.peek_while(&self.limits, |args| {
             let claims_channels = is_subscribe(args);
-            for channel in args.from(1).filter(|_| claims_channels) {
+            for channel in args.from(1).take(CHANNELS_MAX).filter(|_| claims_channels) {
                 claims.add(channel, now_ms);
             }
             claims_channels

@@ -377,7 +377,7 @@ pub static COMMANDS: &[Command] = &[
         channels: Channels::First,
         since: "2.0.0",
         summary: "Sends a message to a channel.",
-        complexity: "O(N+M) where N is the number of subscribers and M the number of patterns whose literal start fits the channel",
+        complexity: "O(N+M) where N is the number of subscribers and M the number of patterns whose literal start and end fit the channel",
         args: "channel message",
         run: Run::Node(publish),
         ..FAMILY

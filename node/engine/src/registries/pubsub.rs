@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use almandine_acl::User;
 use almandine_catalog::channels::Kind;
+use almandine_forwarding::patterns::PatternIndex;
 use almandine_protocol::{Reply, Version};
-use almandine_storage::primitives::glob::{self, Glob};
 
 use super::ENTRY_MEMORY;
 use crate::clients::{Client, Payload};
@@ -18,18 +18,12 @@ type Recipients = BTreeMap<u64, (Arc<Client>, Version)>;
 /// All subscriptions of the node.
 #[derive(Debug, Default)]
 pub struct Subscriptions {
-    channels: BTreeMap<Name, Listeners>,
-    patterns: BTreeMap<Name, Listeners>,
-    shard_channels: BTreeMap<Name, Listeners>,
+    channels: BTreeMap<Name, Recipients>,
+    patterns: BTreeMap<Name, Recipients>,
+    /// Has the same names as `patterns`.
+    pattern_index: PatternIndex,
+    shard_channels: BTreeMap<Name, Recipients>,
     subscribers: HashMap<u64, Subscriber>,
-}
-
-/// The subscribers of one channel or pattern.
-#[derive(Debug)]
-struct Listeners {
-    clients: Recipients,
-    /// The compiled glob, if this is a pattern.
-    glob: Option<Box<Glob<'static>>>,
 }
 
 #[derive(Debug)]
@@ -68,14 +62,11 @@ impl Subscriptions {
         if is_new {
             client.profile().subscription_memory += subscription_memory(kind, &name);
         }
-        let listeners = self.listeners_mut(kind).entry(name);
-        let listeners = listeners.or_insert_with_key(|name| Listeners {
-            clients: Recipients::new(),
-            glob: (kind == Kind::Pattern).then(|| Box::new(Glob::new(name.to_vec()))),
-        });
-        listeners
-            .clients
-            .insert(client.id, (client.clone(), version));
+        if kind == Kind::Pattern && !self.patterns.contains_key(&name) {
+            self.pattern_index.insert(&name);
+        }
+        let listeners = self.listeners_mut(kind).entry(name).or_default();
+        listeners.insert(client.id, (client.clone(), version));
         is_new
     }
 
@@ -127,7 +118,7 @@ impl Subscriptions {
         for kind in [Kind::Channel, Kind::Pattern, Kind::Shard] {
             for name in self.names(client, kind) {
                 let listeners = self.listeners_mut(kind).get_mut(&name);
-                if let Some(recipient) = listeners.and_then(|it| it.clients.get_mut(&client)) {
+                if let Some(recipient) = listeners.and_then(|it| it.get_mut(&client)) {
                     recipient.1 = version;
                 }
             }
@@ -154,7 +145,7 @@ impl Subscriptions {
     ) -> usize {
         let mut receivers = 0;
         if let Some(listeners) = self.listeners(kind).get(channel) {
-            receivers += Self::deliver(&listeners.clients, deliver, &mut |reply| {
+            receivers += Self::deliver(listeners, deliver, &mut |reply| {
                 reply.push(3);
                 reply.bulk(kind.message().as_bytes());
                 reply.bulk(channel);
@@ -162,23 +153,15 @@ impl Subscriptions {
             });
         }
         if kind == Kind::Channel {
-            let matches = |listeners: &Listeners| {
-                listeners
-                    .glob
-                    .as_ref()
-                    .is_some_and(|glob| glob.matches(channel))
-            };
-            for (pattern, listeners) in glob::candidates(&self.patterns, channel)
-                .filter(|(_, listeners)| matches(listeners))
-            {
-                receivers += Self::deliver(&listeners.clients, deliver, &mut |reply| {
+            self.pattern_index.for_each_match(channel, |pattern| {
+                receivers += Self::deliver(&self.patterns[pattern], deliver, &mut |reply| {
                     reply.push(4);
                     reply.bulk(Kind::Pattern.message().as_bytes());
                     reply.bulk(pattern);
                     reply.bulk(channel);
                     reply.bulk(message);
                 });
-            }
+            });
         }
         receivers
     }
@@ -189,10 +172,7 @@ impl Subscriptions {
         channel: &[u8],
         deliver: &mut dyn FnMut(&Arc<Client>, &[u8]),
     ) {
-        let clients = self
-            .shard_channels
-            .get(channel)
-            .map(|listeners| listeners.clients.clone());
+        let clients = self.shard_channels.get(channel).cloned();
         for (id, (client, version)) in clients.unwrap_or_default() {
             // Its entry node has subscribed on every shard.
             if client.is_forwarded {
@@ -223,16 +203,13 @@ impl Subscriptions {
 
     /// Returns the number of subscribers of `name`.
     pub fn listener_count(&self, kind: Kind, name: &[u8]) -> usize {
-        self.listeners(kind)
-            .get(name)
-            .map_or(0, |listeners| listeners.clients.len())
+        self.listeners(kind).get(name).map_or(0, Recipients::len)
     }
 
     /// Returns the clients with a channel or a pattern, in the order of their IDs.
     pub fn global_subscribers(&self) -> impl Iterator<Item = &Arc<Client>> {
         let listeners = self.channels.values().chain(self.patterns.values());
-        let clients =
-            listeners.flat_map(|it| it.clients.iter().map(|(id, (client, _))| (id, client)));
+        let clients = listeners.flatten().map(|(id, (client, _))| (id, client));
         BTreeMap::from_iter(clients).into_values()
     }
 
@@ -264,7 +241,7 @@ impl Subscriptions {
         recipients.len()
     }
 
-    fn listeners(&self, kind: Kind) -> &BTreeMap<Name, Listeners> {
+    fn listeners(&self, kind: Kind) -> &BTreeMap<Name, Recipients> {
         match kind {
             Kind::Channel => &self.channels,
             Kind::Pattern => &self.patterns,
@@ -272,7 +249,7 @@ impl Subscriptions {
         }
     }
 
-    fn listeners_mut(&mut self, kind: Kind) -> &mut BTreeMap<Name, Listeners> {
+    fn listeners_mut(&mut self, kind: Kind) -> &mut BTreeMap<Name, Recipients> {
         match kind {
             Kind::Channel => &mut self.channels,
             Kind::Pattern => &mut self.patterns,
@@ -282,10 +259,13 @@ impl Subscriptions {
 
     fn remove_listener(&mut self, client: u64, kind: Kind, name: &[u8]) {
         let listeners = self.listeners_mut(kind);
-        if let Some(Listeners { clients, .. }) = listeners.get_mut(name) {
+        if let Some(clients) = listeners.get_mut(name) {
             clients.remove(&client);
             if clients.is_empty() {
                 listeners.remove(name);
+                if kind == Kind::Pattern {
+                    self.pattern_index.remove(name);
+                }
             }
         }
     }
@@ -313,8 +293,8 @@ impl Subscriber {
     }
 }
 
-/// Estimates the bytes of one subscription. A pattern is also stored in compiled form.
+/// Estimates the bytes of one subscription. The index stores a pattern three more times.
 fn subscription_memory(kind: Kind, name: &[u8]) -> usize {
-    let copies = if kind == Kind::Pattern { 2 } else { 1 };
+    let copies = if kind == Kind::Pattern { 4 } else { 1 };
     ENTRY_MEMORY + copies * name.len()
 }

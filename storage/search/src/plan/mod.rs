@@ -197,7 +197,9 @@ impl<'a> Common<'a> {
             "LANGUAGE" => options.language = Some(words.choice(option, &LANGUAGES)?),
             "SLOP" => options.proximity.slop = Some(words.count(option)?),
             "INORDER" => options.proximity.is_ordered = true,
-            "INFIELDS" => options.fields = words.list(option)?.0,
+            "INFIELDS" => {
+                options.fields = words.list(option)?.0.iter().map(Vec::as_slice).collect()
+            }
             "SCORER" => self.scoring = words.choice(option, &SCORERS)?,
             "TIMEOUT" => self.timeout = Some(Duration::from_millis(words.count(option)? as u64)),
             // Totals are always exact.

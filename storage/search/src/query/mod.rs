@@ -8,7 +8,7 @@ mod pattern;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use almandine_storage::types::vector::Probe;
@@ -98,7 +98,7 @@ pub(crate) struct Options<'a> {
     pub(crate) synonyms: Option<&'a Synonyms>,
     pub(crate) language: Option<Language>,
     /// INFIELDS.
-    pub(crate) fields: &'a [Vec<u8>],
+    pub(crate) fields: BTreeSet<&'a [u8]>,
     pub(crate) proximity: Proximity,
 }
 
@@ -122,7 +122,7 @@ pub(crate) enum Expander {
 
 impl<'a> Options<'a> {
     fn searches(&self, field: &[u8]) -> bool {
-        self.fields.is_empty() || self.fields.iter().any(|name| name == field)
+        self.fields.is_empty() || self.fields.contains(field)
     }
 
     fn expands(&self, expander: Expander) -> bool {

@@ -71,7 +71,7 @@ pub(super) fn getuser(call: &mut NodeCall<'_>) -> CommandResult {
     flags.iter().for_each(|flag| reply.bulk(flag.as_bytes()));
     reply.bulk(b"passwords");
     reply.array(user.passwords().len());
-    for hash in user.passwords() {
+    for hash in user.passwords().iter() {
         reply.bulk(hash.to_string().as_bytes());
     }
     write_fields(reply, root);

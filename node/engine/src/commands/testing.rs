@@ -191,6 +191,7 @@ impl Fixture {
         self.changes = Changes {
             classes: self.changes.classes,
             watched: self.changes.watched,
+            keys: std::mem::take(&mut self.changes.keys),
             writes: Some(self.changes.writes.take().unwrap_or_default()),
             ..Changes::default()
         };

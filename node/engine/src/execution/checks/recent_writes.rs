@@ -13,7 +13,10 @@ use crate::commands::{Command, Run};
 
 const BUCKETS: usize = 4096;
 
-/// Traits of the commands that use other keys than those that they declare.
+/// Traits of the commands that read other keys than those that they declare.
+///
+/// A link between time series counts only while both ends agree, so the removal or replacement of one end changes what the
+/// other shows, without a write to it.
 const HIDES_KEYS: Traits = Traits::FOLLOWS_RULES
     .union(Traits::FEIGNS_KEY)
     .union(Traits::ROUTED_BY_CURSOR);
@@ -95,11 +98,6 @@ impl RecentWrites {
 }
 
 #[inline]
-fn declares_its_keys(command: &Command) -> bool {
-    keys::has_keys(command) && !command.traits.intersects(HIDES_KEYS)
-}
-
-#[inline]
 fn reads_only_its_keys(command: &Command) -> bool {
     let has_other_input = match command.key_parser {
         Some(KeyParser::Sort | KeyParser::SortReadOnly) => true,
@@ -107,11 +105,14 @@ fn reads_only_its_keys(command: &Command) -> bool {
         // A script or a query can reach any key.
         _ => !matches!(command.run, Run::Keyspace(_)),
     };
-    !command.flags.contains(Flags::WRITE) && !has_other_input && declares_its_keys(command)
+    !command.flags.contains(Flags::WRITE)
+        && !has_other_input
+        && keys::has_keys(command)
+        && !command.traits.intersects(HIDES_KEYS)
 }
 
 /// Completes the changed keys after a handler. Handlers report only the changes that concern WATCH, which those of XACK,
-/// for example, do not.
+/// for example, do not. A handler that changes an undeclared key, such as the destination of a time series, must report it.
 #[inline]
 pub(in crate::execution) fn add_written_keys(
     changes: &mut Changes,
@@ -132,7 +133,7 @@ fn add_declared_keys(changed: &mut ChangedKeys, command: &Command, args: Args<'_
             changed.add(key);
         }
     });
-    if visited.is_err() || !declares_its_keys(command) {
+    if visited.is_err() || !keys::has_keys(command) {
         changed.add_all();
     }
 }
@@ -143,6 +144,7 @@ mod tests {
 
     use super::*;
     use crate::commands::table;
+    use crate::commands::testing::Fixture;
 
     fn with_request<T>(line: &str, work: impl FnOnce(&Command, Args<'_>) -> T) -> T {
         let words = Vec::from_iter(line.split(' ').map(str::as_bytes));
@@ -182,9 +184,52 @@ mod tests {
         ] {
             assert_eq!(seen(&recent, line), offset, "{line}");
         }
-        for (line, offset) in [("FLUSHDB", 40), ("SWAPDB 0 1", 50), ("TS.ADD t 1 1", 60)] {
+        for (line, offset) in [("FLUSHDB", 40), ("SWAPDB 0 1", 50)] {
             write(&mut recent, line, offset);
             assert_eq!(seen(&recent, "GET a"), offset, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_write_that_follows_rules_holds_only_the_reads_of_the_keys_that_it_changes() {
+        let mut fixture = Fixture::new();
+        for line in [
+            "CONFIG SET ts-compaction-policy max:60s:1d",
+            "MSET a 1 other 1",
+            "TS.CREATE raw",
+            "TS.CREATE sums",
+            "TS.CREATERULE raw sums AGGREGATION sum 10",
+            "TS.ADD raw 1 1",
+        ] {
+            assert!(!fixture.run(line).starts_with('-'), "{line}");
+        }
+        fixture.changes.keys.is_enabled = true;
+        let keys = "a b other raw sums x y new new_MAX_60000".split(' ');
+        for (line, changed) in [
+            ("RENAME a b", "a b"),
+            ("TS.ADD raw 11 1", "raw sums"),
+            ("TS.MADD raw 21 1", "raw sums"),
+            ("TS.INCRBY raw 1 TIMESTAMP 31", "raw sums"),
+            ("TS.DEL raw 0 9", "raw sums"),
+            ("RENAME raw x", "raw sums x"),
+            ("RENAMENX sums y", "sums x y"),
+            ("TS.ADD new 1 1", "new new_MAX_60000"),
+            ("DEL y", "y"),
+        ] {
+            assert!(!fixture.run(line).starts_with('-'), "{line}");
+            with_request(line, |command, args| {
+                add_written_keys(&mut fixture.changes, command, args);
+            });
+            let mut recent = RecentWrites::new(0);
+            recent.record(&fixture.changes.keys, 1);
+            fixture.changes.keys.clear();
+            let is_held = |key: &&str| seen(&recent, &format!("DUMP {key}")) == 1;
+            let held = Vec::from_iter(keys.clone().filter(is_held));
+            assert_eq!(held.join(" "), changed, "{line}");
+            // These follow links, so they show the DEL of `y` too.
+            for read in ["TS.INFO x", "TS.GET x LATEST", "TS.RANGE x - + LATEST"] {
+                assert_eq!(seen(&recent, read), 1, "{read} after {line}");
+            }
         }
     }
 

@@ -11,10 +11,13 @@ use std::any::Any;
 use std::fmt;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak, mpsc};
+use std::time::Duration;
 
 use crate::cluster::publish_queue::Publish;
 use almandine_catalog::params::{Params, ShutdownOptions};
 pub use almandine_cluster::switchover_offer::SwitchoverRequest;
+#[cfg(target_os = "linux")]
+use almandine_platform::process::ThreadTimes;
 use almandine_resources::buffers::{Account, MemoryCharge};
 use almandine_storage::keyspace::compression::{Trained, Training};
 use almandine_token::Check;
@@ -141,7 +144,7 @@ pub struct DictionaryRequest {
     pub(crate) training: Arc<SharedTraining>,
     pub urgency: Urgency,
     /// Set once writes may be waiting for the result.
-    pub is_memory_short: Arc<AtomicBool>,
+    pub(crate) is_memory_short: Arc<AtomicBool>,
     pub(crate) result: mpsc::Sender<Trained>,
 }
 
@@ -149,6 +152,8 @@ pub struct DictionaryRequest {
 #[derive(Debug)]
 pub(crate) struct SharedTraining {
     training: Training,
+    #[cfg(target_os = "linux")]
+    first_thread: OnceLock<Option<ThreadTimes>>,
     _charge: MemoryCharge,
 }
 
@@ -157,13 +162,21 @@ impl SharedTraining {
         let charge = MemoryCharge::new(Account::Training, training.memory());
         Arc::new(SharedTraining {
             training,
+            #[cfg(target_os = "linux")]
+            first_thread: OnceLock::new(),
             _charge: charge,
         })
     }
 
-    fn run(&self) -> Trained {
-        let _charge = MemoryCharge::new(Account::Training, Training::RUN_BYTES);
-        self.training.run()
+    /// Returns how long the first thread has run or waited for a core, if the OS reports that.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn busy_time(&self) -> Option<Duration> {
+        self.first_thread.get()?.as_ref()?.busy()
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub(crate) fn busy_time(&self) -> Option<Duration> {
+        None
     }
 }
 
@@ -176,10 +189,22 @@ pub enum Urgency {
 }
 
 impl DictionaryRequest {
-    /// Takes about a second of CPU time.
+    /// Takes about a second of CPU time, and keeps to a share of the CPU quota until memory is short.
     pub fn run(self) {
-        // This fails if another thread has finished the same training first, or the node has stopped.
-        let _ = self.result.send(self.training.run());
+        let shared = &*self.training;
+        #[cfg(target_os = "linux")]
+        shared.first_thread.get_or_init(ThreadTimes::of_this_thread);
+        let charge = MemoryCharge::new(Account::Training, Training::RUN_BYTES);
+        let mut trained = None;
+        // The send must not be paused: the command thread spins on a message that is half sent.
+        almandine_platform::process::run_within_quota(&self.is_memory_short, || {
+            trained = Some(shared.training.run());
+        });
+        drop(charge);
+        if let Some(trained) = trained {
+            // This fails if another thread has finished the same training first, or the node has stopped.
+            let _ = self.result.send(trained);
+        }
     }
 }
 

@@ -58,8 +58,7 @@ fn train(request: DictionaryRequest) {
     {
         warn!(%error, "Cannot lower the priority of the thread that trains a compression dictionary");
     }
-    let is_memory_short = request.is_memory_short.clone();
-    almandine_platform::process::run_within_quota(&is_memory_short, || request.run());
+    request.run();
 }
 
 impl Addresses {

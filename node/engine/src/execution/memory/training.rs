@@ -2,7 +2,7 @@
 //!
 //! The thread gets only idle CPU time, so that it delays no client even on a single core. It cannot raise its priority
 //! again, so a training that becomes urgent starts a second thread, and the first result counts. Under a CPU quota,
-//! each thread keeps to a share of it until memory is short.
+//! each thread keeps to a share of it until memory is short. Those pauses alone do not make a training urgent.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -63,10 +63,12 @@ impl RunningTraining {
         if urgency == Urgency::Now {
             self.is_memory_short.store(true, Ordering::Relaxed);
         }
-        let is_urgent = urgency == Urgency::Now || now > self.started + IDLE_TIMEOUT;
+        let elapsed = now.saturating_sub(self.started);
+        let is_urgent = |it: &mut DictionaryRequest| {
+            urgency == Urgency::Now || is_starved(elapsed, || it.training.busy_time())
+        };
         if result.is_err()
-            && is_urgent
-            && let Some(request) = self.reserve.take()
+            && let Some(request) = self.reserve.take_if(is_urgent)
         {
             submit(request, effects);
         }
@@ -74,11 +76,40 @@ impl RunningTraining {
     }
 }
 
+/// Returns whether the first thread is late for lack of idle time. One that mostly sleeps is keeping to the quota, and a
+/// second thread would only repeat its work at the same pace.
+fn is_starved(elapsed: Duration, busy_time: impl FnOnce() -> Option<Duration>) -> bool {
+    elapsed > IDLE_TIMEOUT && busy_time().is_none_or(|busy| busy > elapsed / 2)
+}
+
 fn submit(request: DictionaryRequest, effects: &EffectSink) {
     if effects.has_handler() {
         effects.emit(Effect::TrainDictionary(Box::new(request)));
     } else {
-        // Tools have no other thread.
+        // Tools have no other thread, so they wait for the result and must not be paused.
+        request.is_memory_short.store(true, Ordering::Relaxed);
         request.run();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_thread_starts_for_lack_of_idle_time_but_not_for_a_quota() {
+        for (elapsed_s, busy_s, expected) in [
+            (4, Some(4), false),
+            (6, Some(5), true),
+            (6, Some(1), false),
+            (30, Some(10), false),
+            // The thread has not started, or the OS has no statistics.
+            (4, None, false),
+            (6, None, true),
+        ] {
+            let elapsed = Duration::from_secs(elapsed_s);
+            let is_late = is_starved(elapsed, || busy_s.map(Duration::from_secs));
+            assert_eq!(is_late, expected, "{elapsed_s} {busy_s:?}");
+        }
     }
 }

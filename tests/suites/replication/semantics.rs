@@ -92,6 +92,20 @@ fn a_pipelined_waitaof_does_not_wait_for_the_periodic_acknowledgement() {
 }
 
 #[test]
+fn a_pipelined_waitaof_without_replicas_is_answered_at_the_fsync() {
+    let node = TestNode::start_with(&["--appendonly", "yes", "--appendfsync", "always"]);
+    let (mut client, started) = (node.client(), Instant::now());
+    let requests = [vec!["INCR", "k"], vec!["WAITAOF", "1", "0", "0"]];
+    let synced = Value::Array(vec![Value::Integer(1), Value::Integer(0)]);
+    // At one reply a second, these would take five minutes.
+    for round in 1..=300 {
+        let replies = client.pipeline(&requests).expect("two replies");
+        assert_eq!(replies, [Value::Integer(round), synced.clone()]);
+        assert!(started.elapsed() < TIMEOUT, "only {round} rounds");
+    }
+}
+
+#[test]
 fn links_support_client_list_and_kill() {
     let mut primary = TestNode::start();
     let mut replica = TestNode::start();

@@ -63,7 +63,7 @@ impl Replica {
                 batch: &batch,
             };
             let (at, ms) = (Instant::now(), NOW_MS);
-            let applied = self.shard.apply_stream(Moment { at, ms }, requests, 0);
+            let applied = self.shard.apply_stream(Moment { at, ms }, requests);
             self.shard.flush_journal();
             applied.map_err(|error| error.to_string())?;
         }

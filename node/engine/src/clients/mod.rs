@@ -4,6 +4,7 @@
 //! most one batch old.
 
 pub mod forwarded;
+pub mod pace;
 pub mod pause;
 mod payload;
 pub mod reply_limit;

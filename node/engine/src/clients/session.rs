@@ -19,6 +19,7 @@ use almandine_token::Check;
 
 use crate::clients::Client;
 use crate::clients::forwarded::Forwarded;
+use crate::clients::pace::Pace;
 use crate::clients::restore::RestoreGuard;
 
 /// The state of one connection that commands read and change.
@@ -36,8 +37,8 @@ pub struct Session {
     pub replies: ReplyMode,
     /// CLIENT NO-TOUCH: reads do not update LRU/LFU data.
     pub no_touch: bool,
-    /// Whether the last batch filled a turn, or had a slow command in a round.
-    pub has_slow_commands: bool,
+    /// How slow the recent commands were.
+    pub pace: Pace,
     /// CLIENT NO-EVICT.
     pub no_evict: bool,
     /// READONLY: a replica may serve reads for its primary's slots.
@@ -130,7 +131,7 @@ impl Session {
             login,
             replies: ReplyMode::On,
             no_touch: false,
-            has_slow_commands: false,
+            pace: Pace::default(),
             no_evict: false,
             is_readonly: false,
             follows_redirects: false,

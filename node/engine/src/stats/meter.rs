@@ -12,6 +12,7 @@ use almandine_catalog::params::Params;
 use almandine_catalog::{CommandId, CommandIndex, Description, Flags};
 
 use super::commands::CommandStats;
+use super::turn::Turn;
 
 /// Commands with a request or reply larger than this many bytes are timed individually.
 const LARGE: usize = 16 * 1024;
@@ -35,12 +36,7 @@ pub struct Meter {
     ids: Vec<CommandId>,
     /// Index in the batch of the open run's first request.
     first: usize,
-    /// Start time of the current batch.
-    batch_start: Instant,
-    /// How long a batch may run before other tasks get a turn. There is no limit unless the owner of the thread sets one.
-    pub turn: Duration,
-    /// Whether the current batch had run for longer at the last clock read.
-    is_turn_over: bool,
+    pub turn: Turn,
     pub batches: Batches,
 }
 
@@ -121,9 +117,7 @@ impl Meter {
             cells: vec![idle; index.count()].into(),
             ids: Vec::new(),
             first: 0,
-            batch_start: now,
-            turn: Duration::MAX,
-            is_turn_over: false,
+            turn: Turn::new(now),
             batches: Batches::default(),
         };
         meter.configure(meter.limits);
@@ -140,19 +134,21 @@ impl Meter {
         }
     }
 
-    /// Starts timing a batch of size `bytes` at request index `first`.
+    /// Starts timing a batch of size `bytes` at request index `first`. The caller starts the turn.
     pub fn start_batch(&mut self, now: Instant, first: usize, bytes: usize) {
         debug_assert!(self.is_empty(), "the previous batch left a run open");
         (self.since, self.is_paused, self.first) = (now, false, first);
-        (self.bytes, self.batch_start, self.is_turn_over) = (bytes, now, false);
+        self.bytes = bytes;
         self.skips_size_check = bytes <= self.limits.request;
     }
 
-    /// Records the end of the batch.
-    pub fn finish_batch(&mut self) {
+    /// Records the end of the batch. Returns whether it has filled its turn.
+    pub fn finish_batch(&mut self) -> bool {
         debug_assert!(self.is_empty(), "the batch left a run open");
+        let took = self.turn.elapsed(self.since);
         self.batches.count += 1;
-        self.batches.took += self.since.saturating_duration_since(self.batch_start);
+        self.batches.took += took;
+        took > self.turn.length
     }
 
     /// Excludes the time until the next command. No run may be open.
@@ -222,15 +218,10 @@ impl Meter {
         debug_assert!(self.is_empty(), "the open run must be closed first");
         let took = now.saturating_duration_since(self.since);
         self.since = now;
-        self.is_turn_over = now.saturating_duration_since(self.batch_start) > self.turn;
+        if self.turn.is_over(now) {
+            self.turn.request_check();
+        }
         took
-    }
-
-    /// Whether the batch must end. Only an individually timed command ends it, because a read holds too few quick ones to
-    /// fill a turn by much.
-    #[inline]
-    pub fn is_turn_over(&self) -> bool {
-        self.is_turn_over
     }
 
     /// Closes the open run and records it in `commands`.

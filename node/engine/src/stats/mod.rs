@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   meter.rs       command timing without a clock read per command
+//!   turn.rs        ends a batch that has run for long enough
 //!   commands.rs    per-command calls, time and failures        errors.rs   error replies by code
 //!   commandlog.rs  slow commands, large requests and replies   latency.rs  latency spikes
 //!   rates.rs       per-second rates                            databases.rs  counters and sizes by database
@@ -26,6 +27,7 @@ pub mod meter;
 pub mod rates;
 pub mod slots;
 pub mod traffic;
+pub mod turn;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -265,6 +267,18 @@ impl Stats {
             let took = self.now().saturating_duration_since(started);
             self.latency.record(event, took, now_ms);
         }
+    }
+
+    /// Whether the turn ends after request `i`.
+    #[inline]
+    pub fn ends_turn(&mut self, i: usize) -> bool {
+        self.meter.turn.is_check_due(i) && self.check_turn(i)
+    }
+
+    #[cold]
+    fn check_turn(&mut self, i: usize) -> bool {
+        let now = self.now();
+        self.meter.turn.check(now, i)
     }
 
     /// Resumes the meter if it is paused.

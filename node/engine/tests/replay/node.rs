@@ -238,7 +238,7 @@ impl TestNode {
             buffer,
             batch: &parse(buffer),
         };
-        let outcome = self.engine.apply_stream(self.now(), requests, 0);
+        let outcome = self.engine.apply_stream(self.now(), requests);
         self.engine.flush_journal();
         outcome.map(drop).map_err(|error| format!("{error:?}"))
     }

@@ -1,5 +1,5 @@
 //! The input that has piled up while a client was blocked or paused. It is read again in pieces, because a batch is
-//! parsed as a whole, and one of quick commands is not interrupted.
+//! parsed as a whole, and its rest is moved after each turn.
 
 use super::scratch::READ_BUFFER;
 

@@ -14,7 +14,7 @@
 //!      ├──Move──▶ Detaching ──▶ Moved ──▶ stopped; the connection continues on another thread
 //!      ├──PSYNC──▶ HandedOver ──▶ stopped; the connection continues in a ReplicaLinkActor
 //!      ├──QUIT, protocol error──▶ Closing ──output flushed──▶ stopped
-//!      └──socket error, output limit exceeded──▶ Broken ──▶ stopped
+//!      └──output limit exceeded──▶ Broken ──▶ stopped
 //! ```
 
 mod busy_poll;
@@ -132,6 +132,8 @@ pub struct ConnectionActor {
     late_messages: Vec<Deliver>,
     /// `Kill` has arrived while a batch was in flight.
     is_killed: bool,
+    /// A write has failed. The requests that have arrived still run, without replies.
+    is_output_lost: bool,
     /// `None` once the connection is handed over.
     permit: Option<ConnectionPermit>,
     exit_guard: ExitGuard,
@@ -201,6 +203,7 @@ impl ConnectionActor {
             pending_move: None,
             late_messages: Vec::new(),
             is_killed: false,
+            is_output_lost: false,
             permit: Some(permit),
             exit_guard,
         }
@@ -211,8 +214,8 @@ impl ConnectionActor {
         store_waker(&mut self.waker, task);
         for _ in 0..READS_PER_TURN {
             self.release();
-            if !self.outbox.is_empty() && self.flush(task).is_err() {
-                return Poll::Ready(());
+            if !self.outbox.is_empty() {
+                self.flush(task);
             }
             self.publish_buffer_sizes();
             if self.may_move() {
@@ -220,6 +223,7 @@ impl ConnectionActor {
             }
             match self.state {
                 State::Broken | State::HandedOver | State::Moved => return Poll::Ready(()),
+                State::Blocked | State::Closing if self.is_output_lost => return Poll::Ready(()),
                 State::Detaching if self.is_all_sent() => {
                     let Poll::Ready(detached) = self.socket.poll_detach(task) else {
                         return Poll::Pending;
@@ -250,6 +254,7 @@ impl ConnectionActor {
                 State::Reading if self.needs_parse => self.execute_buffered(ctx),
                 State::Reading | State::Blocked | State::Paused => match self.read(ctx, task) {
                     Read::Bytes => {}
+                    Read::Pending if self.is_output_lost => return Poll::Ready(()),
                     Read::Pending => return Poll::Pending,
                     // After a half-close, earlier requests still get their replies, and a paused request runs when the
                     // pause ends.

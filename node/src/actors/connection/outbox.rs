@@ -116,7 +116,7 @@ impl Outbox {
     }
 
     /// Discards the unsent bytes.
-    pub(super) fn clear(&mut self) {
+    pub(in crate::actors) fn clear(&mut self) {
         *self = Outbox::default();
     }
 

@@ -43,6 +43,7 @@ impl ConnectionActor {
     pub(super) fn may_move(&self) -> bool {
         self.pending_move.is_some()
             && self.state == State::Reading
+            && !self.is_output_lost
             && self.query_buf.is_empty()
             && self.deferred.is_empty()
             && self.large_arg.is_none()

@@ -2,7 +2,6 @@
 //!
 //! A barrier is stale once `ack_epoch` has changed, which happens when the node gives up on its unconfirmed writes.
 
-use std::io;
 use std::sync::atomic::Ordering;
 use std::task::Context as Task;
 
@@ -205,7 +204,7 @@ impl ConnectionActor {
     /// Whether `length` more bytes may be sent. Closes the client if they exceed its hard limit, however fast it reads.
     #[inline]
     fn admit_output(&mut self, length: usize) -> bool {
-        if self.state == State::Broken {
+        if self.state == State::Broken || self.is_output_lost {
             return false;
         }
         let is_over = length > Limits::UNCHECKED_OUTPUT
@@ -223,11 +222,20 @@ impl ConnectionActor {
 
     fn after_write(&mut self, is_ok: bool) {
         if !is_ok {
-            self.abort();
+            self.lose_output();
         } else if !self.outbox.is_empty() {
             self.enforce_output_limit();
             self.wake();
         }
+    }
+
+    /// A client may send a pipeline and close its socket, and the replies of the first turn then reset the connection.
+    /// Only the output is discarded, so that the result does not depend on where a turn ends.
+    #[cold]
+    fn lose_output(&mut self) {
+        self.outbox.clear();
+        self.is_output_lost = true;
+        self.wake();
     }
 
     /// Closes the client if its unsent and held replies exceed the output buffer limit.
@@ -259,14 +267,15 @@ impl ConnectionActor {
     }
 
     /// Writes queued output.
-    pub(super) fn flush(&mut self, task: &mut Task<'_>) -> io::Result<()> {
+    pub(super) fn flush(&mut self, task: &mut Task<'_>) {
         let before = self.outbox.len();
-        self.outbox.flush(&mut self.socket, task)?;
+        if self.outbox.flush(&mut self.socket, task).is_err() {
+            return self.lose_output();
+        }
         if self.outbox.len() < before {
             self.client.active_ms.store(now_ms(), Ordering::Relaxed);
             self.track_soft_limit(self.output_limit());
         }
-        Ok(())
     }
 
     /// Returns whether `waiting` bytes of output exceed a hard limit.

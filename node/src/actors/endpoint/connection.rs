@@ -1,7 +1,7 @@
 //! A client of the endpoint: moves bytes between its socket and its [`Relay`], and enforces the buffer limits.
 
 use std::future::poll_fn;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -57,6 +57,8 @@ pub(super) struct Connection {
     socket: Socket,
     relay: Relay,
     outbox: Outbox,
+    /// A read or write has failed. The requests that have arrived still run, without replies.
+    is_socket_broken: bool,
     timer: Option<Pin<Box<Sleep>>>,
     role: DrainRole,
     /// As last published in the profile of `client`.
@@ -153,6 +155,7 @@ impl Connection {
             socket,
             relay,
             outbox: Outbox::default(),
+            is_socket_broken: false,
             timer: None,
             role,
             token: None,
@@ -184,21 +187,24 @@ impl Connection {
         self.inbox.waker.borrow_mut().clone_from(task.waker());
         let now = Moment::now();
         let unread = self.outbox.len();
-        self.outbox.flush(&mut self.socket, task)?;
-        if self.outbox.len() < unread {
+        if self.outbox.flush(&mut self.socket, task).is_err() {
+            self.abandon_socket(now);
+        } else if self.outbox.len() < unread {
             self.client.active_ms.store(now.ms, Ordering::Relaxed);
         }
-        let is_read_registered = self.read(now, task)?;
+        let is_read_registered = self.read(now, task);
         self.advance(now, task);
         self.publish_token();
-        self.write(now, task)?;
+        self.write(now, task);
         self.check_limits()?;
         self.inbox.charge.borrow_mut().set(0);
         if self.relay.is_closed() {
             self.router
                 .borrow_mut()
                 .remove_connection(&self.inbox, self.relay.attachments());
-            if self.outbox.is_empty() {
+            if self.is_socket_broken {
+                return Poll::Ready(Ok(()));
+            } else if self.outbox.is_empty() {
                 return self.socket.poll_drained(task).map(Ok);
             }
         }
@@ -206,6 +212,17 @@ impl Connection {
             yield_to_runtime(task);
         }
         Poll::Pending
+    }
+
+    /// Continues as after the end of the input. A client may send a pipeline and close its socket, and the replies of
+    /// the first turn then reset the connection.
+    #[cold]
+    fn abandon_socket(&mut self, now: Moment) {
+        self.is_socket_broken = true;
+        self.outbox.clear();
+        if !self.relay.has_input_ended() {
+            self.relay.end_input(self.node.uptime_ms_at(now.at));
+        }
     }
 
     /// A client may write its whole pipeline before it reads, and the disconnect of a blocked one must be noticed.
@@ -218,14 +235,18 @@ impl Connection {
     }
 
     /// Returns whether more input will wake the task.
-    fn read(&mut self, now: Moment, task: &mut Context<'_>) -> io::Result<bool> {
+    fn read(&mut self, now: Moment, task: &mut Context<'_>) -> bool {
         let mut scratch = Scratch::borrow();
         for _ in 0..READS_PER_TURN {
             if !self.wants_input() {
                 break;
             }
-            let Poll::Ready(bytes) = self.socket.poll_read(&mut scratch.read, task)? else {
-                return Ok(true);
+            let Poll::Ready(read) = self.socket.poll_read(&mut scratch.read, task) else {
+                return true;
+            };
+            let Ok(bytes) = read else {
+                self.abandon_socket(now);
+                break;
             };
             if bytes.is_empty() {
                 self.relay.end_input(self.node.uptime_ms_at(now.at));
@@ -234,7 +255,7 @@ impl Connection {
             self.traffic().read(bytes.len() as u64);
             self.client.active_ms.store(now.ms, Ordering::Relaxed);
         }
-        Ok(false)
+        false
     }
 
     fn advance(&mut self, now: Moment, task: &mut Context<'_>) {
@@ -287,8 +308,11 @@ impl Connection {
         }
     }
 
-    fn write(&mut self, now: Moment, task: &mut Context<'_>) -> io::Result<()> {
+    fn write(&mut self, now: Moment, task: &mut Context<'_>) {
         for piece in self.relay.take_output() {
+            if self.is_socket_broken {
+                break;
+            }
             let (length, is_sent) = match piece {
                 Piece::Owned(bytes) => {
                     (bytes.len(), self.outbox.send_owned(&mut self.socket, bytes))
@@ -301,13 +325,13 @@ impl Connection {
             self.traffic().wrote(length as u64);
             self.client.active_ms.store(now.ms, Ordering::Relaxed);
             if !is_sent {
-                return Err(ErrorKind::BrokenPipe.into());
+                self.abandon_socket(now);
             }
-            if !self.outbox.is_empty() {
+            // After a failure, the relay must check whether it is done.
+            if !is_sent || !self.outbox.is_empty() {
                 yield_to_runtime(task);
             }
         }
-        Ok(())
     }
 
     /// Lets the listener close the client when its token expires. No owner can, because each may have an older token.

@@ -26,6 +26,7 @@ use tokio_util::either::Either;
 use super::outbox::{Held, Outbox};
 use super::transport::{Delivery, InTransit};
 use crate::actors::connection::{wait_for_fetch, wait_for_unpause, yield_to_runtime};
+use crate::actors::shard::YIELDS_PER_TURN;
 use crate::actors::shard::handle::LocalEngine;
 use crate::actors::task::{self, AbortOnDrop};
 
@@ -60,8 +61,8 @@ pub(super) struct Sessions {
     reported: Option<Option<Status>>,
     is_status_due: bool,
     is_closed: bool,
-    /// Whether the last batch has run for a whole turn.
-    is_turn_over: bool,
+    /// The iterations of the event loop that are still left to other tasks, after a batch has run for a whole turn.
+    yields_left: u8,
     /// Whether the entry node belongs to the other site.
     is_remote: bool,
 }
@@ -139,7 +140,7 @@ impl Sessions {
             reported: None,
             is_status_due: false,
             is_closed: false,
-            is_turn_over: false,
+            yields_left: 0,
             is_remote,
         }
     }
@@ -165,7 +166,8 @@ impl Sessions {
         for handled in 0.. {
             if self.outbox.is_full() {
                 break;
-            } else if handled == REQUESTS_PER_TURN || std::mem::take(&mut self.is_turn_over) {
+            } else if handled == REQUESTS_PER_TURN || self.yields_left > 0 {
+                self.yields_left = self.yields_left.saturating_sub(1);
                 yield_to_runtime(task);
                 break;
             } else if let Some(request) = self.requests.pop_front() {
@@ -333,9 +335,14 @@ impl Sessions {
             batch: &self.parsed,
         };
         let (step, barrier) = self.engine.run_forwarded(&mut batch, requests, session);
-        self.is_turn_over |= session.has_slow_commands;
         let ready = match step {
-            Step::Answered(answer) => {
+            Step::Answered {
+                answer,
+                is_turn_over,
+            } => {
+                if is_turn_over {
+                    self.yields_left = YIELDS_PER_TURN;
+                }
                 let read = (0..answer.outcome.count.min(requests.len())).map(|i| requests.size(i));
                 bump(&session.client.bytes_in, read.sum::<usize>() as u64);
                 if batch.extras.is_some() {

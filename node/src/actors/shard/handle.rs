@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use almandine_engine::clients::session::Session;
 use almandine_engine::execution::requests::forwarded::Step;
-use almandine_engine::execution::{Engine, Journalled, Progress, Requests};
+use almandine_engine::execution::{Engine, Journalled, Progress, Requests, Stop};
 use almandine_engine::node::Node;
 use almandine_engine::registries::Delivery;
 use almandine_forwarding::wire::Batch;
@@ -141,7 +141,9 @@ impl LocalEngine {
         if let Some(written) = written {
             session.last_write_offset = written.offset;
         }
-        self.record_turn(session);
+        if progress.stop == Stop::TurnOver {
+            self.record_turn();
+        }
         (progress, written.or(observed), now)
     }
 
@@ -158,14 +160,19 @@ impl LocalEngine {
             engine.run_forwarded(now.at, batch, requests, session)
         });
         session.client.active_ms.store(now.ms, Ordering::Relaxed);
-        self.record_turn(session);
+        if let Step::Answered {
+            is_turn_over: true, ..
+        } = step
+        {
+            self.record_turn();
+        }
         (step, written.or(observed))
     }
 
     /// The tick may wait for the turns of many clients, but a thread that completes commands is not stuck.
-    #[inline]
-    fn record_turn(&self, session: &Session) {
-        if session.has_slow_commands && !self.has_suspended_script() {
+    #[cold]
+    fn record_turn(&self) {
+        if !self.has_suspended_script() {
             self.0.node.record_progress();
         }
     }

@@ -20,6 +20,7 @@ use super::prefetch::{likely_hash, likely_key};
 use super::reply_overflow::check_reply;
 use crate::clients::reply_limit::{ReplyLimit, client_memory_limit};
 use crate::clients::session::{Queued, ReplyMode, Session};
+use crate::commands::pubsub::published_kind;
 use crate::commands::{Command, Run, table};
 use crate::execution::Caller;
 use crate::execution::checks::admission::{Refusal, Request, Restrictions};
@@ -37,7 +38,7 @@ const REPLY_FLUSH_BYTES: usize = 1 << 20;
 impl Engine {
     /// Makes batches, and chunks of the replication stream, end between two commands once they have run for `turn`.
     pub fn limit_turns(&mut self, turn: Duration) {
-        self.core.stats.meter.turn = turn;
+        self.core.stats.meter.turn.length = turn;
     }
 
     /// Starts prefetching the keys of the requests from index `first`. The earlier it is called, the less
@@ -85,17 +86,15 @@ impl Engine {
         if session.subscriptions > 0 && self.core.cluster.is_cluster() {
             refresh_subscription_count(&self.core, session);
         }
-        self.core
-            .stats
-            .meter
-            .start_batch(at, first, requests.buffer.len());
+        let meter = &mut self.core.stats.meter;
+        meter.start_batch(at, first, requests.buffer.len());
+        meter.turn.start(at, first, session.pace.was_slow());
         self.core
             .registries
             .outgoing
             .set_current_client(Some(session.id()));
         let before = out.len();
-        let progress = self.run_all(requests, first, session, out);
-        session.has_slow_commands = self.core.stats.meter.is_turn_over();
+        let mut progress = self.run_all(requests, first, session, out);
         let resumes_soon = progress.done < requests.len()
             && matches!(
                 progress.stop,
@@ -118,7 +117,12 @@ impl Engine {
         }
         self.core.registries.outgoing.set_current_client(None);
         self.core.timer().close_run(requests, session);
-        self.core.stats.meter.finish_batch();
+        // The last quick commands may have filled the turn since its last check.
+        let is_full = self.core.stats.meter.finish_batch();
+        if is_full && matches!(progress.stop, Stop::Finished | Stop::OutputFull) {
+            progress.stop = Stop::TurnOver;
+        }
+        session.pace.record_turn(progress.stop == Stop::TurnOver);
         self.core.stats.databases.of(session.db).requests += (progress.done - first) as u64;
         if progress.done > first {
             // A loading node has no role yet, but ROLE, HELLO and INFO report it as a primary. A client that takes the
@@ -163,7 +167,7 @@ impl Engine {
                 out.append(self.core.registries.outgoing.current_messages());
             }
             match stop {
-                None if self.core.stats.meter.is_turn_over() => {
+                None if self.core.stats.ends_turn(i) => {
                     return Progress {
                         done: i + 1,
                         stop: Stop::TurnOver,
@@ -293,6 +297,9 @@ impl Engine {
         }
         if !matches!(command.run, Run::Keyspace(_)) {
             self.refresh_rules(session);
+            if published_kind(command).is_some() {
+                self.core.check_turn_after_publishing();
+            }
         }
         // The reply of a blocked request, such as a suspended transaction, is checked when it is complete.
         if stop.is_none() {

@@ -28,6 +28,13 @@ impl Core {
             now_ms: self.keyspace.now_ms,
         }
     }
+
+    /// PUBLISH and SPUBLISH count as quick, but their work grows with the subscriptions.
+    pub(in crate::execution) fn check_turn_after_publishing(&mut self) {
+        if !self.registries.pubsub.borrow().is_empty() {
+            self.stats.meter.turn.request_check();
+        }
+    }
 }
 
 impl Engine {
@@ -162,7 +169,7 @@ mod tests {
 
     use super::*;
     use crate::clients::testing::client;
-    use crate::execution::Progress;
+    use crate::execution::{Progress, Stop};
     use crate::node::Node;
     use crate::stats::Stats;
     use crate::stats::commandlog::Kind;
@@ -184,6 +191,7 @@ mod tests {
         engine: Engine,
         session: Session,
         replies: String,
+        progress: Option<Progress>,
         clock: fn() -> Instant,
     }
 
@@ -200,6 +208,7 @@ mod tests {
                 engine,
                 session,
                 replies: String::new(),
+                progress: None,
                 clock,
             }
         }
@@ -229,6 +238,7 @@ mod tests {
                 self.engine
                     .run((self.clock)(), requests, 0, &mut session, &mut out);
             assert!(progress.done <= lines.len());
+            self.progress = Some(progress);
             self.replies = String::from_utf8_lossy(&out).into_owned();
             (session, CLOCK_READS.get() - before)
         }
@@ -258,6 +268,43 @@ mod tests {
         table::index()
             .find_full(name.as_bytes())
             .expect("a command")
+    }
+
+    fn turn_over(done: usize) -> Option<Progress> {
+        let stop = Stop::TurnOver;
+        Some(Progress { done, stop })
+    }
+
+    #[test]
+    fn quick_commands_end_a_turn_and_the_next_one_sooner() {
+        let mut fixture = Fixture::new(|_| {});
+        fixture.engine.limit_turns(Duration::ZERO);
+        for done in [64, 1] {
+            fixture.run(&["get k"; 200]);
+            assert_eq!(fixture.progress, turn_over(done));
+        }
+    }
+
+    #[test]
+    fn a_short_batch_of_quick_commands_can_fill_a_turn() {
+        let mut fixture = Fixture::new(|_| {});
+        fixture.engine.limit_turns(Duration::ZERO);
+        fixture.run(&["get k"; 3]);
+        assert_eq!(fixture.progress, turn_over(3));
+    }
+
+    #[test]
+    fn a_message_for_subscribers_ends_a_turn_at_once() {
+        for (subscribe, publish) in [
+            ("subscribe c", "publish c m"),
+            ("ssubscribe c", "spublish c m"),
+        ] {
+            let mut fixture = Fixture::new(|_| {});
+            fixture.run_as(Session::new(client(2), Login::internal()), &[subscribe]);
+            fixture.engine.limit_turns(Duration::ZERO);
+            fixture.run(&["get k", publish, publish]);
+            assert_eq!(fixture.progress, turn_over(2), "{publish}");
+        }
     }
 
     #[test]

@@ -7,12 +7,14 @@ use std::time::{Duration, Instant};
 
 use almandine_cluster::planted::Bug;
 use almandine_engine::execution::Requests;
+use almandine_engine::execution::replication::replica_stream::StreamOutcome;
 use almandine_journal::replication::Incompatibility;
 use almandine_journal::replication::verification::Answer;
 use almandine_link::mirror::awaits_acks;
 use almandine_protocol::number::Itoa;
 use almandine_protocol::{Batch, Limits, Parser};
 use almandine_resources::moment::Moment;
+use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use super::acks::Acks;
@@ -38,6 +40,32 @@ pub(super) struct Stream<'a> {
     pub(super) acks: Acks,
 }
 
+/// The state of the parser between two turns.
+struct Parsing {
+    parser: Parser,
+    batch: Batch,
+    limits: Limits,
+}
+
+impl Default for Parsing {
+    fn default() -> Parsing {
+        Parsing {
+            parser: Parser::default(),
+            batch: Batch::default(),
+            limits: Limits::STREAM,
+        }
+    }
+}
+
+/// The result of [`Stream::apply`].
+#[derive(Default)]
+struct Applied {
+    requests: usize,
+    wants_ack: bool,
+    /// If set, complete requests may remain, so the link must not wait for a read.
+    is_turn_over: bool,
+}
+
 impl Stream<'_> {
     /// Applies the stream until an error occurs. The sync is complete at `target`, once the key counts are compared.
     pub(super) async fn replicate(mut self, target: u64) -> Result<Infallible, LinkError> {
@@ -50,9 +78,13 @@ impl Stream<'_> {
         // A send can notice the primary's death while its last writes are still in the socket.
         if matches!(&error, LinkError::Io(error) if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset))
         {
-            let (parser, batch) = (&mut Parser::default(), &mut Batch::default());
-            while !self.link.local.has_suspended_script() && self.connection.read().await.is_ok() {
-                self.apply(parser, batch).await?;
+            let mut parsing = Parsing::default();
+            while !self.link.local.has_suspended_script() {
+                if self.apply(&mut parsing).await?.is_turn_over {
+                    end_turn().await;
+                } else if self.connection.read().await.is_err() {
+                    break;
+                }
             }
         }
         Err(error)
@@ -60,31 +92,30 @@ impl Stream<'_> {
 
     async fn run(&mut self, mut target: Option<u64>) -> Result<Infallible, LinkError> {
         let (link, node) = (self.link, &self.link.node);
-        let (mut parser, mut batch) = (Parser::default(), Batch::default());
         let (mut last_read, mut clock) = (Instant::now(), ticks(ACK_INTERVAL));
-        let mut coalescer = Coalescer::new();
+        let (mut parsing, mut coalescer) = (Parsing::default(), Coalescer::new());
         self.acknowledge().await?;
         loop {
             let is_awaited = self.standby.is_none() && node.primary_awaits_acks();
             // Applying the stream aborts a busy script, which is justified only if the primary's clients would wait for it.
             let is_held = !is_awaited && link.local.has_suspended_script();
-            let (requests, wants_ack) = match is_held {
-                true => (0, false),
-                false => self.apply(&mut parser, &mut batch).await?,
+            let applied = match is_held {
+                true => Applied::default(),
+                false => self.apply(&mut parsing).await?,
             };
-            if is_awaited || wants_ack {
+            if is_awaited || applied.wants_ack {
                 coalescer.record_demand();
-            } else if requests > 0 && target.is_none() {
-                coalescer.after_read(link, &self.connection, last_read, requests)?;
+            } else if applied.requests > 0 && target.is_none() {
+                coalescer.after_read(link, &self.connection, last_read, applied.requests)?;
             }
             let is_reached = |target: &mut u64| node.journal.offset() >= *target;
             if !self.prober.is_unproven() && target.take_if(is_reached).is_some() {
                 link.complete_sync()?;
             }
-            if wants_ack {
+            if applied.wants_ack {
                 self.acks.record_request(node.journal.offset());
             }
-            if wants_ack || self.acks.is_due(node, is_awaited) {
+            if applied.wants_ack || self.acks.is_due(node, is_awaited) {
                 self.acknowledge().await?;
             }
             if let Some(probe) = self.prober.next_probe()? {
@@ -94,11 +125,18 @@ impl Stream<'_> {
             if has_claim {
                 self.step_mirror().await?;
             }
+            if applied.is_turn_over {
+                end_turn().await;
+                // The primary is not silent while its requests wait here.
+                last_read = Instant::now();
+            }
             tokio::select! {
+                // This is pending once, so any other branch that is ready goes first.
+                () = yield_now(), if applied.is_turn_over => {}
                 () = link.local.script_finished(), if is_held => last_read = Instant::now(),
-                read = self.connection.read(), if !is_held => {
+                read = self.connection.read(), if !is_held && !applied.is_turn_over => {
                     if read? >= YIELD_AFTER {
-                        tokio::task::yield_now().await;
+                        yield_now().await;
                     }
                     last_read = Instant::now();
                     link.record_activity();
@@ -106,13 +144,7 @@ impl Stream<'_> {
                 () = coalescer.elapsed(), if coalescer.is_collecting() => coalescer.end_window(&self.connection)?,
                 () = self.prober.hot_keys_due() => {}
                 () = async { sleep(POLL).await }, if has_claim => {}
-                () = link.ack_requested.notified() => {
-                    self.prober.accept_requests()?;
-                    if let Some(name) = node.replication.take_switchover_client() {
-                        self.connection.request(&[b"REPLCONF", b"switchover-client", &name]).await?;
-                    }
-                    self.acknowledge().await?;
-                }
+                () = link.ack_requested.notified() => self.serve_ack_request().await?,
                 () = self.acks.wait_until_due(node, is_awaited) => self.acknowledge().await?,
                 due = clock.tick() => {
                     // A late tick means that this thread was blocked, and the primary's bytes may be waiting in the socket.
@@ -124,6 +156,16 @@ impl Stream<'_> {
                 }
             }
         }
+    }
+
+    async fn serve_ack_request(&mut self) -> Result<(), LinkError> {
+        self.prober.accept_requests()?;
+        if let Some(name) = self.link.node.replication.take_switchover_client() {
+            self.connection
+                .request(&[b"REPLCONF", b"switchover-client", &name])
+                .await?;
+        }
+        self.acknowledge().await
     }
 
     async fn tick(&mut self) -> Result<(), LinkError> {
@@ -141,18 +183,18 @@ impl Stream<'_> {
         }
     }
 
-    /// Applies all complete requests, and compares the answer to a probe at its position among them. Returns their
-    /// number, and whether an acknowledgement is due.
-    async fn apply(
-        &mut self,
-        parser: &mut Parser,
-        batch: &mut Batch,
-    ) -> Result<(usize, bool), LinkError> {
-        let (link, mut requests, mut wants_ack) = (self.link, 0, false);
-        while !self.connection.unread.is_empty() {
+    /// Applies the complete requests for at most one turn, and compares the answer to a probe at its position among them.
+    async fn apply(&mut self, parsing: &mut Parsing) -> Result<Applied, LinkError> {
+        let Parsing {
+            parser,
+            batch,
+            limits,
+        } = parsing;
+        let (link, mut applied) = (self.link, Applied::default());
+        while !self.connection.unread.is_empty() && !applied.is_turn_over {
             batch.clear();
             let buffer = &self.connection.unread;
-            let parsed = parser.parse(buffer, &Limits::STREAM, batch);
+            let parsed = parser.parse(buffer, limits, batch);
             if batch.requests.is_empty() {
                 let skipped = parsed.map_err(|error| {
                     let text = error.text().escape_ascii().to_string();
@@ -183,56 +225,42 @@ impl Stream<'_> {
                 .prober
                 .awaits_answer()
                 .then_some(Requests { buffer, batch });
-            let answer = awaited.and_then(find_answer);
-            let last = answer.as_ref().map_or(batch.requests.len() - 1, |it| it.0);
-            let used = batch.requests[last].end as usize;
-            answer.iter().for_each(|it| shorten(batch, parser, it.0));
-            if !batch.requests.is_empty() {
-                wants_ack |= self.apply_in_turns(batch).await?;
-                requests += batch.requests.len();
+            if let Some((index, payload)) = awaited.and_then(find_answer) {
+                let end = batch.requests[index].end as usize;
+                shorten(batch, parser, index);
+                if index == 0 {
+                    self.connection.consume(end);
+                    let before = self.prober.key_count_status();
+                    self.prober.receive(&payload).await?;
+                    applied.wants_ack |= self.prober.key_count_status() != before;
+                    continue;
+                }
             }
-            if let Some((_, payload)) = answer {
-                let before = self.prober.key_count_status();
-                self.prober.receive(&payload).await?;
-                wants_ack |= self.prober.key_count_status() != before;
-            }
+            let outcome = self.apply_batch(batch)?;
+            shorten(batch, parser, outcome.done);
+            let used = batch.requests.last().map_or(0, |it| it.end as usize);
             self.connection.consume(used);
+            limits.batch = next_batch_len(limits.batch, outcome);
+            applied.requests += outcome.done;
+            applied.wants_ack |=
+                outcome.wants_ack || link.view().is_some_and(|it| awaits_acks(&it.topology));
+            applied.is_turn_over = outcome.is_turn_over;
         }
-        Ok((requests, wants_ack))
+        Ok(applied)
     }
 
-    /// Applies the requests of `batch`, and lets other tasks run after each turn. Returns whether an acknowledgement is due.
-    async fn apply_in_turns(&mut self, batch: &Batch) -> Result<bool, LinkError> {
-        let (link, mut first, mut wants_ack) = (self.link, 0, false);
-        loop {
-            let buffer = &self.connection.unread;
-            let applied = link.local.flushing(|| {
-                link.local.if_role_unchanged(link.role_epoch, |shard| {
-                    let requests = Requests { buffer, batch };
-                    let applied = shard.apply_stream(Moment::now(), requests, first);
-                    applied.map_err(ReplicaError::Refused)
-                })
-            });
-            if applied.is_err() {
-                tier::replace_damaged(link)?;
-            }
-            let outcome = applied?;
-            wants_ack |= outcome.wants_ack;
-            let Some(next) = outcome.next else {
-                return Ok(wants_ack || link.view().is_some_and(|it| awaits_acks(&it.topology)));
-            };
-            first = next;
-            if self.standby.is_none() {
-                // An error here would have the whole batch applied again. The next read or send reports it.
-                let _ = self.acknowledge().await;
-            }
-            for _ in 0..YIELDS_PER_TURN {
-                tokio::task::yield_now().await;
-            }
-            while link.local.has_suspended_script() && !link.node.primary_awaits_acks() {
-                link.local.script_finished().await;
-            }
+    fn apply_batch(&self, batch: &Batch) -> Result<StreamOutcome, LinkError> {
+        let (link, buffer) = (self.link, &self.connection.unread);
+        let applied = link.local.flushing(|| {
+            link.local.if_role_unchanged(link.role_epoch, |shard| {
+                let applied = shard.apply_stream(Moment::now(), Requests { buffer, batch });
+                applied.map_err(ReplicaError::Refused)
+            })
+        });
+        if applied.is_err() {
+            tier::replace_damaged(link)?;
         }
+        Ok(applied?)
     }
 
     /// Sends the replication and fsynced offsets. If the primary waits for this replica, only the durable offset is
@@ -262,6 +290,22 @@ impl Stream<'_> {
         self.acks.record_sent(acked, synced_offset);
         Ok(())
     }
+}
+
+async fn end_turn() {
+    for _ in 0..YIELDS_PER_TURN {
+        yield_now().await;
+    }
+}
+
+/// Returns how many requests to parse next. Those that outlast a turn are parsed again, and their cold values are read
+/// again, so a batch should be little longer than a turn.
+fn next_batch_len(len: usize, outcome: StreamOutcome) -> usize {
+    let wanted = match outcome.is_turn_over {
+        true => outcome.done + outcome.done / 4 + 1,
+        false => 2 * len,
+    };
+    wanted.min(Limits::STREAM.batch)
 }
 
 /// Keeps the first `count` requests. The others are parsed again.

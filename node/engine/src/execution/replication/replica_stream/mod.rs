@@ -5,7 +5,6 @@
 //! is complete. Until then it does not advance the offset, so it is sent again if the link breaks.
 
 use std::mem;
-use std::time::Instant;
 
 use almandine_catalog::{Args, CommandId, OwnedRequest};
 use almandine_datatypes::Origin;
@@ -37,8 +36,6 @@ pub struct ReplicaStream {
     /// The raw bytes of the incomplete transaction.
     queued_bytes: Vec<u8>,
     out: Vec<u8>,
-    /// Whether the clock must be read before the next request.
-    has_run_slow_command: bool,
 }
 
 /// The result of applying a chunk of the stream.
@@ -46,8 +43,10 @@ pub struct ReplicaStream {
 pub struct StreamOutcome {
     /// Whether the primary sent REPLCONF GETACK.
     pub wants_ack: bool,
-    /// If the turn has ended before the chunk, the index of the request at which it continues.
-    pub next: Option<usize>,
+    /// Number of leading requests that have been applied. It is all of them unless the turn is over.
+    pub done: usize,
+    /// Whether other tasks must run before the next request.
+    pub is_turn_over: bool,
 }
 
 /// The dataset received in a full resync.
@@ -80,7 +79,6 @@ impl Default for ReplicaStream {
             queued: None,
             queued_bytes: Vec::new(),
             out: Vec::new(),
-            has_run_slow_command: false,
         }
     }
 }
@@ -103,7 +101,7 @@ impl Engine {
         )
     }
 
-    /// Applies a chunk of the replication stream from request `first`, for at most one turn, and buffers it unchanged for the journal.
+    /// Applies a chunk of the replication stream for at most one turn, and buffers it unchanged for the journal.
     ///
     /// # Errors
     /// Describes the first request that cannot be applied. All earlier ones have been applied.
@@ -111,7 +109,6 @@ impl Engine {
         &mut self,
         now: Moment,
         requests: Requests<'_>,
-        first: usize,
     ) -> Result<StreamOutcome, Incompatibility> {
         self.abort_script();
         self.start_batch(now);
@@ -124,7 +121,11 @@ impl Engine {
         let mut stream = mem::take(&mut self.replica_stream);
         let mut writes = WriteBuffer::default();
         self.core.registries.sample_times.start_batch(now.ms);
-        let outcome = self.apply_requests(now.at, requests, first, &mut stream, &mut writes);
+        let was_slow = stream.session.pace.was_slow();
+        self.core.stats.meter.turn.start(now.at, 0, was_slow);
+        let outcome = self.apply_requests(requests, &mut stream, &mut writes);
+        let is_turn_over = outcome.as_ref().is_ok_and(|it| it.is_turn_over);
+        stream.session.pace.record_turn(is_turn_over);
         let start = self.core.node.journal.offset();
         self.core.registries.sample_times.finish_batch(
             start..start + writes.bytes().len() as u64,
@@ -148,27 +149,19 @@ impl Engine {
 
     fn apply_requests(
         &mut self,
-        started: Instant,
         requests: Requests<'_>,
-        first: usize,
         stream: &mut ReplicaStream,
         writes: &mut WriteBuffer,
     ) -> Result<StreamOutcome, Incompatibility> {
-        let mut outcome = StreamOutcome::default();
+        let (mut wants_ack, mut turn_end) = (false, None);
         // Bytes before this position have been copied to `writes` or to the incomplete transaction.
-        let mut copied = requests.start(first);
-        let mut start = copied;
+        let (mut copied, mut start) = (0, 0);
         self.prefetcher.start(
             &self.core.keyspace.dbs[stream.session.db],
-            first..requests.len(),
+            0..requests.len(),
             likely_hash(requests),
         );
-        stream.has_run_slow_command = false;
-        for i in first..requests.len() {
-            if mem::take(&mut stream.has_run_slow_command) && self.is_stream_turn_over(started) {
-                outcome.next = Some(i);
-                break;
-            }
+        for i in 0..requests.len() {
             self.prefetcher.advance(
                 &self.core.keyspace.dbs[stream.session.db],
                 i,
@@ -202,7 +195,7 @@ impl Engine {
                 start = end;
                 continue;
             } else if args.is(0, "replconf") {
-                outcome.wants_ack |= args.is(1, "getack");
+                wants_ack |= args.is(1, "getack");
             } else if let Err(reason) =
                 self.apply_request(args, writes.bytes().len() + start - copied, stream)
             {
@@ -214,6 +207,10 @@ impl Engine {
                 writes.append_raw(&requests.buffer[copied..start]);
                 copied = start;
             }
+            if self.core.stats.ends_turn(i) {
+                turn_end = Some(i + 1);
+                break;
+            }
         }
         match stream.queued {
             None => writes.append_raw(&requests.buffer[copied..start]),
@@ -221,12 +218,23 @@ impl Engine {
                 .queued_bytes
                 .extend_from_slice(&requests.buffer[copied..start]),
         }
-        Ok(outcome)
+        Ok(self.outcome_of_chunk(requests, turn_end, wants_ack))
     }
 
-    fn is_stream_turn_over(&self, started: Instant) -> bool {
-        // Cold values have been read for the whole chunk, and are dropped when a turn ends.
-        !self.core.has_tier() && started.elapsed() > self.core.stats.meter.turn
+    fn outcome_of_chunk(
+        &self,
+        requests: Requests<'_>,
+        turn_end: Option<usize>,
+        wants_ack: bool,
+    ) -> StreamOutcome {
+        // The last quick commands may have filled the turn since its last check. A lone write is not worth a clock read.
+        let stats = &self.core.stats;
+        let is_full = || requests.len() > 1 && stats.meter.turn.is_over(stats.now());
+        StreamOutcome {
+            wants_ack,
+            done: turn_end.unwrap_or(requests.len()),
+            is_turn_over: turn_end.is_some() || is_full(),
+        }
     }
 
     /// Applies one request. `unjournalled` is the number of preceding stream bytes that are not in the journal yet.
@@ -244,17 +252,18 @@ impl Engine {
         let ReplicaStream { session, out, .. } = stream;
         let checked = check_replayable(&self.core, args);
         let id = checked.map_err(|error| incompatibility(&self.core, &error, unjournalled))?;
-        if let Some(kind) = published_kind(table::entry(id))
-            && self.core.params.has_endpoint()
-        {
-            let offset = self.core.node.journal.offset() + unjournalled as u64;
-            self.core
-                .registries
-                .recent
-                .push(offset, kind, args.at(1), args.at(2));
+        if let Some(kind) = published_kind(table::entry(id)) {
+            self.core.check_turn_after_publishing();
+            if self.core.params.has_endpoint() {
+                let offset = self.core.node.journal.offset() + unjournalled as u64;
+                let recent = &mut self.core.registries.recent;
+                recent.push(offset, kind, args.at(1), args.at(2));
+            }
         }
         let replayed = self.compounds().replay_checked(id, args, session, out);
-        stream.has_run_slow_command |= !self.core.stats.meter.is_quick(id);
+        if !self.core.stats.meter.is_quick(id) {
+            self.core.stats.meter.turn.request_check();
+        }
         report_replicated(&mut self.core, id, args, stream);
         replayed.map_err(|error| incompatibility(&self.core, &error, unjournalled))
     }

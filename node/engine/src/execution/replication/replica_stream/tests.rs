@@ -52,7 +52,7 @@ impl Fixture {
         };
         let outcome = self
             .engine
-            .apply_stream(Moment::with_unix_ms(self.now_ms), requests, 0);
+            .apply_stream(Moment::with_unix_ms(self.now_ms), requests);
         self.engine.flush_journal();
         outcome
     }
@@ -90,20 +90,20 @@ fn a_turn_ends_after_a_slow_command_but_not_inside_a_transaction() {
     let mut fixture = Fixture::new();
     fixture.engine.limit_turns(std::time::Duration::ZERO);
     let parts = ["incr a;del a;", "multi;del a;incr a;exec;", "incr a;"];
-    let (buffer, batch) = &Fixture::parse(&parts.concat());
-    let mut next = Some(0);
-    for count in 1..=parts.len() {
-        let (now, requests) = (
-            Moment::with_unix_ms(fixture.now_ms),
-            Requests { buffer, batch },
-        );
-        let outcome = fixture.engine.apply_stream(now, requests, next.unwrap());
-        next = outcome.unwrap().next;
-        fixture.engine.flush_journal();
-        assert_eq!(fixture.journal(), parts[..count].concat());
+    for (turn, done) in [2, 4, 1].into_iter().enumerate() {
+        let outcome = fixture.apply(&parts[turn..].concat()).unwrap();
+        assert_eq!((outcome.done, outcome.is_turn_over), (done, true));
+        assert_eq!(fixture.journal(), parts[..=turn].concat());
     }
-    assert_eq!(next, None);
     assert_eq!(fixture.run("get a"), "$1\r\n2\r\n");
+}
+
+#[test]
+fn quick_commands_end_a_turn_of_the_stream() {
+    let mut fixture = Fixture::new();
+    fixture.engine.limit_turns(std::time::Duration::ZERO);
+    assert_eq!(fixture.apply(&"incr a;".repeat(200)).unwrap().done, 64);
+    assert_eq!(fixture.journal(), "incr a;".repeat(64));
 }
 
 #[test]

@@ -39,7 +39,11 @@ const SWITCH_MESSAGES_MS: u64 = 60_000;
 /// How a forwarded batch continues.
 #[derive(Debug)]
 pub enum Step {
-    Answered(Answer),
+    Answered {
+        answer: Answer,
+        /// Whether other tasks must run before the next batch.
+        is_turn_over: bool,
+    },
     /// A delivery will bring the last reply, for [`Core::complete_forwarded`]. `None` means that the request is still
     /// running, and does not wait for keys or replicas.
     Blocked(Option<StreamIds>),
@@ -200,13 +204,11 @@ impl Engine {
             if outcome.count > 0 {
                 report_replayed_messages(&mut self.core, requests);
             }
-            return Step::Answered(answer(
-                session,
-                outcome,
-                end,
-                self.core.node.journal.offset(),
-                has_written,
-            ));
+            let offset = self.core.node.journal.offset();
+            return Step::Answered {
+                answer: answer(session, outcome, end, offset, has_written),
+                is_turn_over: false,
+            };
         }
         debug_assert!(
             Bug::IgnoredReceipt.is_planted()
@@ -245,7 +247,10 @@ impl Engine {
             .as_ref()
             .map_or(0, |writes| writes.complete_len());
         let offset = core.node.journal.offset() + unflushed as u64;
-        Step::Answered(answer(session, run.outcome, end, offset, run.has_written))
+        Step::Answered {
+            answer: answer(session, run.outcome, end, offset, run.has_written),
+            is_turn_over: stop == Stop::TurnOver,
+        }
     }
 
     /// Runs one request of the current forwarded batch.

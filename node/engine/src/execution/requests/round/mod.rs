@@ -268,7 +268,7 @@ impl Engine {
                     self.core.keyspace.changes.notifications.push(notification)
                 }
                 Event::Failed(name, error) => self.core.stats.failed(name, error.code()),
-                Event::Slow => batches[position.batch as usize].session.has_slow_commands = true,
+                Event::Slow => batches[position.batch as usize].session.pace.record_slow(),
                 Event::Timed {
                     id,
                     took,

@@ -293,8 +293,10 @@ impl Partition {
         self.samples[first_sample..]
             .iter_mut()
             .for_each(|sample| sample.each = took);
-        if run[0].timing != Timing::Shared && took > stats.meter.turn / SLOW_PER_TURN {
-            self.events.push((run[0].position, Event::Slow));
+        if took > stats.meter.turn.length / SLOW_PER_TURN {
+            // Any of the jobs that were timed together may be the slow one.
+            let events = run.iter().map(|job| (job.position, Event::Slow));
+            self.events.extend(events);
         }
 
         let (limits, numbers) = (

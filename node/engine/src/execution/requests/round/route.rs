@@ -21,8 +21,6 @@ use crate::stats::meter::Meter;
 
 /// The request bytes that one router copies at most. This also keeps offsets within 32 bits.
 const COPIED_BYTES_MAX: usize = 4 << 20;
-/// The most commands of one batch that may have a large reply, because a round cannot pause to send replies.
-const SLOW_COMMANDS_MAX: usize = 64;
 /// A longer MGET is not split, so that the slow log sees its whole duration.
 const SPLIT_KEYS_MAX: usize = 128;
 
@@ -198,22 +196,18 @@ impl Router {
             None,
         );
         // A round cannot end early, so the rest of a slow pipeline runs in turns.
-        let slow_commands_max = if batch.session.has_slow_commands {
-            1
-        } else {
-            SLOW_COMMANDS_MAX
-        };
-        let mut slow_commands = 0;
+        let (pace, mut timed) = (batch.session.pace, 0);
         while (position.request as usize) < batch.requests.len()
-            && slow_commands < slow_commands_max
+            && timed < pace.allowance()
             && let Some(id) = self.route_request(rules, batch.requests, position, batch.session)
         {
             position.request += 1;
             last = Some(id);
-            slow_commands += usize::from(!rules.meter.is_quick(id));
+            timed += usize::from(pace.was_slow() || !rules.meter.is_quick(id));
         }
         if let Some(id) = last {
             batch.outcome.done = position.request as usize;
+            batch.session.pace.record_round(timed);
             batch.session.has_seen_primary |= rules.is_durable_primary;
             batch.session.client.set_last_command(id);
             bump(&batch.session.client.commands, position.request.into());

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use almandine_acl::Login;
 use almandine_catalog::params::{Fsync, Params};
@@ -13,6 +13,7 @@ use almandine_resources::moment::Moment;
 use almandine_storage::Rng;
 
 use super::*;
+use crate::clients::pace::Pace;
 use crate::clients::testing::client;
 use crate::cluster::testing::cluster_view;
 use crate::commands::testing::words;
@@ -74,9 +75,13 @@ impl Fixture {
                 .for_each(|cluster| cluster.set_lease(u64::MAX));
         }
         node.journal.enable();
-        let sessions = (1..=CLIENTS as u64 + 1)
+        let mut sessions: Vec<_> = (1..=CLIENTS as u64 + 1)
             .map(|id| Session::new(client(id), Login::new(&node.accounts)))
             .collect();
+        // The clients start with the largest allowance.
+        for session in &mut sessions {
+            (0..6).for_each(|_| session.pace.record_round(1));
+        }
         Fixture {
             engine: Engine::new(Arc::new(node), Rc::default(), 1),
             sessions,
@@ -259,14 +264,43 @@ fn random_rounds_equal_serial_execution() {
 }
 
 #[test]
-fn a_client_with_slow_commands_brings_one_of_them_into_a_round() {
+fn only_rounds_with_timed_commands_raise_the_allowance_of_a_new_client() {
     let mut fixture = Fixture::new(None);
-    fixture.engine.limit_turns(std::time::Duration::ZERO);
-    let batches = [lines("GET a;LRANGE l 0 -1;LRANGE l 0 -1;GET a")];
-    assert_eq!(fixture.round(&batches, 2)[0].0, 4);
-    assert_eq!(fixture.round(&batches, 2)[0].0, 2);
-    fixture.run(0, &lines("GET a"));
-    assert_eq!(fixture.round(&batches, 2)[0].0, 4);
+    fixture.sessions[0].pace = Pace::default();
+    assert_eq!(fixture.round(&[lines("GET a;GET a")], 2)[0].0, 2);
+    let batches = [vec![words("LRANGE l 0 -1"); 100]];
+    for allowance in [1, 2, 4, 8, 16, 32, 64, 64] {
+        assert_eq!(fixture.round(&batches, 2)[0].0, allowance);
+        fixture.run(0, &lines("GET a"));
+    }
+}
+
+#[test]
+fn a_slow_command_or_a_full_turn_resets_the_allowance() {
+    let batches = [vec![words("LRANGE l 0 -1"); 3]];
+    for is_in_round in [true, false] {
+        let mut fixture = Fixture::new(None);
+        fixture.engine.limit_turns(Duration::ZERO);
+        if is_in_round {
+            assert_eq!(fixture.round(&batches, 2)[0].0, 3);
+        } else {
+            fixture.run(0, &batches[0]);
+        }
+        fixture.engine.limit_turns(Duration::MAX);
+        fixture.run(0, &lines("GET a"));
+        assert_eq!(fixture.round(&batches, 2)[0].0, 1);
+    }
+}
+
+#[test]
+fn quick_commands_that_were_slow_count_toward_the_allowance() {
+    let mut fixture = Fixture::new(None);
+    fixture.engine.limit_turns(Duration::ZERO);
+    let batches = [lines("INCR a;INCR a;INCR a")];
+    assert_eq!(fixture.round(&batches, 2)[0].0, 3);
+    fixture.engine.limit_turns(Duration::MAX);
+    assert_eq!(fixture.round(&batches, 2)[0].0, 1);
+    assert_eq!(fixture.round(&batches, 2)[0].0, 3);
 }
 
 #[test]

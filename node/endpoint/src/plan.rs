@@ -14,8 +14,6 @@ use crate::session::Session;
 
 /// The requests with which a client opens its connection, at most.
 const OPENING_MAX: usize = 8;
-/// A longer transaction stays on its shard until EXEC, because each move sends all of its queued requests again.
-const MOVED_QUEUE_BYTES_MAX: usize = 16 << 10;
 
 /// Where one request runs in a cluster, outside a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -134,12 +132,11 @@ impl Planner<'_> {
             let is_transaction = is_queued || self.has_trait(count, Traits::BEGINS_TRANSACTION);
             let (shard, end) = if is_transaction {
                 let (slot, end) = self.transaction(count);
-                let queuing = last_shard.filter(|&last| is_queued && !routes.is_down(last));
-                let is_long = self.session.queued_bytes() > MOVED_QUEUE_BYTES_MAX;
-                let shard = match slot {
-                    Some(slot) => queuing.filter(|_| is_long).or_else(|| routes.owner(slot)),
-                    None => queuing.or_else(|| any(None)),
-                };
+                let queuing = || last_shard.filter(|&last| is_queued && !routes.is_down(last));
+                let shard = slot.map_or_else(
+                    || queuing().or_else(|| any(None)),
+                    |slot| routes.owner(slot),
+                );
                 (shard, end)
             } else {
                 match self.route(count) {

@@ -19,6 +19,9 @@ const COPY_LONG: usize = 9;
 const WINDOW: usize = 1 << 13;
 /// Runs up to this length are copied as one block.
 const SHORT: usize = 16;
+/// The search skips one more position after this many bytes without a match, because such data is probably incompressible.
+const MISSES_PER_SKIP: usize = 128;
+const SKIP_MAX: usize = 16;
 const CODES_BYTES: usize = 256;
 const HASH_BITS: u32 = 13;
 /// Maximum expansion ratio: three input bytes yield at most one longest match.
@@ -84,7 +87,7 @@ impl Compressor {
             let from = index(bytes, at);
             if at.wrapping_sub(from).wrapping_sub(1) >= WINDOW || prefix(input, from) != Some(bytes)
             {
-                at = at.wrapping_add(1);
+                at = at.wrapping_add(1 + ((at - literals) / MISSES_PER_SKIP).min(SKIP_MAX));
                 continue;
             }
             if at - literals > SHORT

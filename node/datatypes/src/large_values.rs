@@ -69,6 +69,9 @@ impl SplicedValues {
     /// Returns the number of bytes spliced in at or after `position`.
     #[inline]
     pub fn len_from(&self, position: usize) -> usize {
+        if self.values.is_empty() {
+            return 0;
+        }
         let following = self
             .values
             .iter()

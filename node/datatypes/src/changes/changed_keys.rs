@@ -25,8 +25,14 @@ impl ChangedKeys {
     #[inline]
     pub fn add(&mut self, key: &[u8]) {
         if self.is_enabled && !self.has_all {
-            self.add_hash(Self::hash(key));
+            self.add_key(key);
         }
+    }
+
+    /// Out of line, so that a cache does not pay for the registers of the hash function.
+    #[inline(never)]
+    fn add_key(&mut self, key: &[u8]) {
+        self.add_hash(Self::hash(key));
     }
 
     pub(super) fn add_expired(&mut self, key: &[u8]) {

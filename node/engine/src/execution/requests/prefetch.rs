@@ -60,6 +60,8 @@ pub(in crate::execution) struct Prefetcher {
     next_entry: usize,
     next_chained: usize,
     next_value: usize,
+    /// No request from this index on is known to need the chained-bucket stage, which skips them.
+    chained_end: usize,
     /// Whether the previous batch had large requests or replies. Values are prefetched only then.
     has_large_values: bool,
     end: usize,
@@ -77,6 +79,7 @@ impl Prefetcher {
         let Range { start: first, end } = indexes;
         (self.next_table, self.next_bucket) = (first, first);
         (self.next_entry, self.next_chained, self.next_value) = (first, first, first);
+        self.chained_end = first;
         self.end = if end - first > 1 { end } else { first };
         self.prefetch_tables(db, first, hash_of);
     }
@@ -102,17 +105,23 @@ impl Prefetcher {
                 let index = self.next_entry % WINDOW;
                 self.is_chained[index] =
                     self.hashes[index].is_some_and(|hash| db.tables.prefetch_entry(hash));
+                if self.is_chained[index] {
+                    if self.next_chained == self.chained_end {
+                        self.next_chained = self.next_entry;
+                    }
+                    self.chained_end = self.next_entry + 1;
+                }
                 self.next_entry += 1;
             }
         }
-        while self.next_chained < self.next_entry.min(i + CHAINED_AHEAD) {
+        while self.next_chained < self.chained_end && self.next_chained < i + CHAINED_AHEAD {
             let index = self.next_chained % WINDOW;
             if let Some(hash) = self.hashes[index].filter(|_| self.is_chained[index]) {
                 db.tables.prefetch_chained(hash);
             }
             self.next_chained += 1;
         }
-        while self.has_large_values && self.next_value < self.next_chained.min(i + VALUE_AHEAD) {
+        while self.has_large_values && self.next_value < self.next_entry.min(i + VALUE_AHEAD) {
             if let Some(hash) = self.hashes[self.next_value % WINDOW] {
                 db.tables.prefetch_value(hash);
             }

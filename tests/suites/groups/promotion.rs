@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::PathBuf;
 
+use almandine_storage::formats::aof::unpadded_length;
+use almandine_storage::formats::disk::RealDisk;
 use almandine_tests::cluster::Cluster;
 use almandine_tests::process::wait_until;
 use almandine_tests::resp::Value;
@@ -140,7 +142,7 @@ fn incremental_aof(group: &Cluster, number: usize) -> (PathBuf, u64) {
     let mut paths = files.map(|file| file.expect("a file").path());
     let path = paths.find(|path| path.to_string_lossy().ends_with("incr.aof"));
     let path = path.expect("an incremental AOF");
-    let length = fs::metadata(&path).expect("a file").len();
+    let length = unpadded_length(&RealDisk, &path).expect("a file");
     (path, length)
 }
 

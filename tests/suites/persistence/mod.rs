@@ -6,6 +6,7 @@
 //!   sync_errors.rs    fsync failures, injected with strace
 //!   foreign_files.rs  files of other servers load with identical values, or the node names the key and changes no file
 //!   newest_files.rs   a node loads the newer of its snapshot and its AOF, or refuses to choose
+//!   padding.rs        the end of the AOF that is written ahead
 //!   golden.rs         the data directories of earlier releases
 //! ```
 //!
@@ -20,6 +21,7 @@ mod disk_full;
 mod foreign_files;
 mod golden;
 mod newest_files;
+mod padding;
 mod quotas;
 mod rdb;
 mod routine_operations;

@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use almandine_cluster::failover::Impairment;
+use almandine_cluster::failover::{Impairment, size_allowance_ms};
 use almandine_platform::process::ThreadClock;
 use parking_lot::Mutex;
 
@@ -25,6 +25,8 @@ pub(super) struct Progress {
     commands_ms: AtomicU64,
     cpu: Mutex<CpuUse>,
     disk_ms: AtomicU64,
+    /// Until this time, the size of the running append explains why it has not ended.
+    append_due_ms: AtomicU64,
     /// [`Node::locally_durable_offset`] at the previous tick.
     locally_durable_offset: AtomicU64,
 }
@@ -61,9 +63,9 @@ impl Node {
             .locally_durable_offset
             .swap(durable, Ordering::Relaxed)
             != durable;
-        if self.lacks_dataset()
-            || ((has_advanced || durable >= end) && self.write_error().is_none())
-        {
+        let is_on_time = now < progress.append_due_ms.load(Ordering::Relaxed);
+        let is_storing = has_advanced || durable >= end || is_on_time;
+        if self.lacks_dataset() || (is_storing && self.write_error().is_none()) {
             progress.disk_ms.store(now, Ordering::Relaxed);
         }
         self.tier.iter().for_each(|tier| tier.record_progress(now));
@@ -72,6 +74,16 @@ impl Node {
             let mut cpu = progress.cpu.lock();
             cpu.before = Some(cpu.total());
         }
+    }
+
+    /// Records how many bytes the AOF is storing now. No offset advances until all of them are stored.
+    pub fn set_running_append(&self, bytes: usize) {
+        let allowance_ms = size_allowance_ms(bytes as u64);
+        let due_ms = match allowance_ms {
+            0 => 0,
+            _ => self.uptime_ms() + allowance_ms,
+        };
+        self.progress.append_due_ms.store(due_ms, Ordering::Relaxed);
     }
 
     /// Records that a script occupies the command thread. A script may loop forever, so its CPU use does not earn it the
@@ -142,5 +154,40 @@ impl Node {
             && timeout > 0
             && self.impairment(timeout) == Some(Impairment::Stalled)
             && !self.is_slow_command_computing()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::rc::Rc;
+    use std::sync::Arc;
+
+    use almandine_catalog::params::Params;
+    use almandine_protocol::{Batch, Limits, Parser};
+    use almandine_resources::moment::Moment;
+
+    use super::*;
+    use crate::commands::table;
+    use crate::execution::{Engine, Requests};
+
+    #[test]
+    fn only_a_large_append_counts_as_progress_before_it_ends() {
+        let node = Arc::new(Node::new(Params::default(), table::index(), 1));
+        node.replication.become_replica("127.0.0.1", 1, 0);
+        node.journal.set_aof_enabled(true);
+        let mut engine = Engine::new(node.clone(), Rc::default(), 1);
+        let (buffer, batch) = (b"SET k v\r\n", &mut Batch::default());
+        let parsed = Parser::default().parse(buffer, &Limits::default(), batch);
+        parsed.expect("an inline request");
+        let applied = engine.apply_stream(Moment::now(), Requests { buffer, batch });
+        applied.expect("a valid request");
+        engine.flush_journal();
+        for (bytes, is_progress) in [(100, false), (500 << 20, true), (100, false)] {
+            node.set_running_append(bytes);
+            node.progress.disk_ms.store(u64::MAX, Ordering::Relaxed);
+            node.record_progress();
+            let stored_at = node.progress.disk_ms.load(Ordering::Relaxed);
+            assert_eq!(stored_at != u64::MAX, is_progress, "{bytes} bytes");
+        }
     }
 }

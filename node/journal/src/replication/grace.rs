@@ -7,6 +7,7 @@
 
 use std::time::{Duration, Instant};
 
+use almandine_cluster::failover::size_allowance_ms;
 use parking_lot::Mutex;
 
 use crate::journal::Journal;
@@ -15,8 +16,6 @@ use crate::journal::Journal;
 const STALL: Duration = Duration::from_millis(200);
 /// Replicas get this multiple of the primary's time.
 const FACTOR: u32 = 4;
-/// Replicas get one second for this many bytes that were appended between two ticks.
-const BYTES_PER_SECOND: u64 = 10 << 20;
 /// Bounds a period that further slow commands keep extending.
 const PERIOD_MAX: Duration = Duration::from_secs(60);
 
@@ -62,7 +61,8 @@ impl Tick {
             self.at - previous.at,
             self.offset.saturating_sub(previous.offset),
         );
-        let for_size = Duration::from_secs(bytes / BYTES_PER_SECOND);
+        // Whole seconds, so that ordinary writes start no period.
+        let for_size = Duration::from_secs(size_allowance_ms(bytes) / 1000);
         match gap > STALL {
             true => gap * FACTOR + for_size,
             false => for_size,

@@ -35,6 +35,7 @@ use crate::actors::connection::outbox::Outbox;
 use crate::actors::connection::scratch::Scratch;
 use crate::actors::connection::workers::ConnectionPermit;
 use crate::actors::connection::{RECORDS_LOW, Socket, yield_to_runtime};
+use crate::actors::shard::write_streak;
 
 /// The connections of all workers share it.
 static PENDING_CHANNELS: LazyLock<PendingChannels> = LazyLock::new(PendingChannels::default);
@@ -185,10 +186,11 @@ impl Connection {
             self.params = self.node.params();
         }
         self.inbox.waker.borrow_mut().clone_from(task.waker());
+        write_streak::end();
         let now = Moment::now();
         let unread = self.outbox.len();
         if self.outbox.flush(&mut self.socket, task).is_err() {
-            self.abandon_socket(now);
+            self.lose_output(now, task);
         } else if self.outbox.len() < unread {
             self.client.active_ms.store(now.ms, Ordering::Relaxed);
         }
@@ -214,8 +216,21 @@ impl Connection {
         Poll::Pending
     }
 
-    /// Continues as after the end of the input. A client may send a pipeline and close its socket, and the replies of
-    /// the first turn then reset the connection.
+    /// Takes the requests that the kernel has received. A client may send a pipeline and close its socket, and the replies
+    /// of the first turn then reset the connection.
+    #[cold]
+    fn lose_output(&mut self, now: Moment, task: &mut Context<'_>) {
+        let mut scratch = Scratch::borrow();
+        while !self.relay.has_input_ended()
+            && let Poll::Ready(Ok(bytes)) = self.socket.poll_read(&mut scratch.read, task)
+            && !bytes.is_empty()
+        {
+            self.relay.receive(&bytes);
+        }
+        self.abandon_socket(now);
+    }
+
+    /// Continues as after the end of the input.
     #[cold]
     fn abandon_socket(&mut self, now: Moment) {
         self.is_socket_broken = true;
@@ -325,7 +340,7 @@ impl Connection {
             self.traffic().wrote(length as u64);
             self.client.active_ms.store(now.ms, Ordering::Relaxed);
             if !is_sent {
-                self.abandon_socket(now);
+                self.lose_output(now, task);
             }
             // After a failure, the relay must check whether it is done.
             if !is_sent || !self.outbox.is_empty() {

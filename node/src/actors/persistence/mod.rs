@@ -60,7 +60,7 @@ use almandine_storage::formats::disk::{Disk, RealDisk};
 use tracing::{error, info, warn};
 
 use self::aof_state::AofState;
-pub use self::direct::DirectWriter;
+pub use self::direct::{DirectFsync, DirectWriter};
 use self::machine::{Effect, Machine};
 use self::messages::{FinalSaveDone, Synced, WritePending};
 use self::snapshot_file::SnapshotFileActor;
@@ -128,8 +128,8 @@ struct Persistence {
     saved_id_changes: Option<u64>,
     sync_thread: Arbiter,
     snapshot_thread: Arbiter,
-    /// The time of the last slow append, if it was recent.
-    slow_at: Option<Instant>,
+    /// Set by a slow append. The first quick one after this time clears it.
+    slow_until: Option<Instant>,
     /// The snapshot ID allocated for the latest FLUSHALL.
     flush_snapshot: u64,
     space: Space,
@@ -191,7 +191,7 @@ impl PersistenceActor {
             saved_id_changes,
             sync_thread: Arbiter::new(),
             snapshot_thread: Arbiter::new(),
-            slow_at: None,
+            slow_until: None,
             flush_snapshot: 0,
             space,
             is_short_of_space: false,
@@ -297,7 +297,10 @@ impl Persistence {
             self.clear_disk_full();
             return false;
         }
-        self.write_buffer(count)
+        self.node.set_running_append(count);
+        let is_written = self.write_buffer(count);
+        self.node.set_running_append(0);
+        is_written
     }
 
     /// Refuses new writes because the disk is full. The pending data is retried later.
@@ -360,9 +363,11 @@ impl Persistence {
         }
         // After a power loss, a batch without its checksum may be removed as a whole, so no part of it is acknowledged.
         if self.buffer.is_empty() {
-            let is_synced = journal.durability(self.node.params().durability())
-                == AofDurability::Synced
-                || journal.awaits_forced_fsync();
+            let durability = journal.durability(self.node.params().durability());
+            let is_synced = durability == AofDurability::Synced || journal.awaits_forced_fsync();
+            if durability == AofDurability::Synced {
+                aof.pad(count).unwrap_or_else(|error| fatal(&error));
+            }
             if is_synced && let Err(error) = aof.sync() {
                 let attempt = aof.syncer();
                 self.on_fsync_error(&attempt, &error);
@@ -378,6 +383,13 @@ impl Persistence {
         self.clear_disk_full();
         self.publish_aof_status();
         true
+    }
+
+    /// Whether the next append must be fsynced at once.
+    fn needs_fsync(&self) -> bool {
+        let journal = &self.node.journal;
+        journal.durability(self.node.params().durability()) == AofDurability::Synced
+            || journal.awaits_forced_fsync()
     }
 
     /// Derives from [`AofState`] what other threads see of the AOF. Neither blocks nor locks the status.
@@ -405,8 +417,14 @@ impl Persistence {
     }
 
     fn advance(&self, offset: u64, is_synced: bool) {
-        self.node.journal.advance(offset, is_synced);
-        self.gates.notify();
+        let journal = &self.node.journal;
+        let (_, synced_before) = journal.aof_written_and_synced();
+        journal.advance(offset, is_synced);
+        // Otherwise the replies still wait for a replica, whose link notifies the gates. Both sides have a fence between
+        // their own offset and the other's, so at least one of them sees both.
+        if journal.confirmed().is_none_or(|it| it > synced_before) {
+            self.gates.notify();
+        }
         if is_synced && self.node.replication.has_ack_waiters() {
             self.shard.do_send(Acknowledged);
         }

@@ -234,7 +234,7 @@ impl Persistence {
         self.remove_synced_record();
         self.write_pending();
         if let Some(aof) = self.machine.files_mut().filter(|it| it.is_prepared()) {
-            aof.sync().unwrap_or_else(|error| fatal(&error));
+            aof.finish_file().unwrap_or_else(|error| fatal(&error));
         }
         if self.disk_full_since.take().is_some() {
             warn!("Closing the AOF without the writes that did not fit on the disk");

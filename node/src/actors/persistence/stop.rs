@@ -30,7 +30,7 @@ impl Persistence {
         self.write_pending();
         if let Some(aof) = self.machine.files_mut() {
             info!("Calling fsync() on the AOF file.");
-            aof.sync().unwrap_or_else(|error| fatal(&error));
+            aof.finish_file().unwrap_or_else(|error| fatal(&error));
         } else if let Err(error) = backlog::save(&self.node) {
             warn!(%error, "Cannot save the replication backlog");
         }

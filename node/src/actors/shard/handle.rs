@@ -18,6 +18,8 @@ use tokio::sync::Notify;
 
 use super::messages::ExecuteBatches;
 use super::parallelism::Parallelism;
+use super::write_streak;
+use crate::actors::persistence::DirectFsync;
 use crate::actors::reply_gate;
 use crate::actors::shard::Shared;
 use crate::actors::task;
@@ -141,6 +143,7 @@ impl LocalEngine {
         if let Some(written) = written {
             session.last_write_offset = written.offset;
         }
+        record_batch(written, now.at);
         if progress.stop == Stop::TurnOver {
             self.record_turn();
         }
@@ -160,6 +163,7 @@ impl LocalEngine {
             engine.run_forwarded(now.at, batch, requests, session)
         });
         session.client.active_ms.store(now.ms, Ordering::Relaxed);
+        record_batch(written, now.at);
         if let Step::Answered {
             is_turn_over: true, ..
         } = step
@@ -266,7 +270,8 @@ impl LocalEngine {
 impl Local {
     async fn flush_journal(self: Rc<Self>) {
         let has_replicas = self.node.replication.has_replicas();
-        if !has_replicas && self.write_directly() {
+        // An fsync is worth collecting for, on whichever thread it runs.
+        if !has_replicas && self.write_directly(DirectFsync::Forbidden) {
             self.unflushed_batches.set(0);
             return self.node.journal.wake_readers();
         }
@@ -287,18 +292,20 @@ impl Local {
     }
 
     fn write(&self) {
-        match self.write_directly() {
+        let fsync = match write_streak::is_busy(Instant::now()) {
+            true => DirectFsync::Allowed,
+            false => DirectFsync::Forbidden,
+        };
+        match self.write_directly(fsync) {
             true => self.node.journal.wake_readers(),
             false => self.node.wake_journal_consumers(),
         }
     }
 
     /// Appends the pending journal to the AOF on this thread. Returns `false` if the disk thread must do it.
-    fn write_directly(&self) -> bool {
-        self.shared
-            .write_directly
-            .get()
-            .is_some_and(|write| write())
+    fn write_directly(&self, fsync: DirectFsync) -> bool {
+        let writer = self.shared.direct_writer.get();
+        writer.is_some_and(|writer| writer.try_write(fsync))
     }
 
     /// Yields until no more writes arrive, for at most [`BATCH_WINDOW`].
@@ -314,6 +321,14 @@ impl Local {
             };
             offset = now;
         }
+    }
+}
+
+#[inline]
+fn record_batch(written: Option<WriteBarrier>, now: Instant) {
+    match written {
+        Some(_) => write_streak::extend(now),
+        None => write_streak::end(),
     }
 }
 

@@ -21,6 +21,7 @@ pub mod search;
 mod secret_files;
 pub mod slot_transfer;
 mod snapshots;
+pub mod write_streak;
 
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -45,6 +46,7 @@ use self::messages::{
 };
 use self::snapshots::Snapshots;
 use super::exit_guard::ExitGuard;
+use crate::actors::persistence::DirectWriter;
 use crate::actors::task;
 
 /// A batch ends between two commands once it has run for this long.
@@ -65,8 +67,8 @@ const MAILBOX: usize = 4096;
 pub struct Shared {
     /// Reserves memory under `maxmemory` for large requests.
     pub reservations: eviction::Reservations,
-    /// Appends the pending journal to the AOF on the calling thread. Returns `false` if the disk thread must do it.
-    pub write_directly: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
+    /// Appends the pending journal to the AOF on the calling thread.
+    pub direct_writer: OnceLock<DirectWriter>,
     /// Set when clients are served for the first time.
     pub is_served: OnceLock<()>,
     /// How many threads may execute commands. `ListenerActor` adjusts it to the idle CPUs.

@@ -8,6 +8,7 @@
 //!     appendonly.aof.1.incr.aof      log/          appends requests in RESP
 //!     appendonly.aof.2.incr.aof      read.rs       parses requests and detects torn tails
 //!                                    checksums/    detects damage
+//!                                    padding.rs    shortens fsyncs
 //! ```
 //!
 //! The directory is interchangeable with that of Redis 7.0 or newer. The manifest has fields that Redis 7 ignores.
@@ -18,6 +19,7 @@
 mod checksums;
 mod log;
 mod manifest;
+mod padding;
 mod read;
 mod requests;
 
@@ -27,6 +29,7 @@ pub use log::{
     is_unlisted_increment, temporary_base,
 };
 pub use manifest::{Coverage, FileKind, IdSpan, KnownSnapshot, Manifest, ManifestError, Segment};
+pub use padding::unpadded_length;
 pub use read::{CommandOrTransaction, ReadError, RequestReader, Tail, contains_request};
 pub use requests::RequestEncoder;
 pub(crate) use requests::{ELEMENTS_PER_REQUEST, RequestBuilder};

@@ -32,6 +32,8 @@ struct State {
 struct Content {
     live: Vec<u8>,
     durable: Vec<u8>,
+    /// How many bytes at the end of `live` the next appends overwrite.
+    ahead: usize,
 }
 
 /// A directory of a [`CrashDisk`].
@@ -110,6 +112,7 @@ impl Content {
         Content {
             live: bytes.clone(),
             durable: bytes,
+            ahead: 0,
         }
     }
 }
@@ -147,7 +150,9 @@ impl Disk for CrashDisk {
     }
 
     fn append(&self, path: &Path) -> io::Result<CrashFile> {
-        let file = self.lock().find(path)?;
+        let mut state = self.lock();
+        let file = state.find(path)?;
+        state.files[file].ahead = 0;
         Ok(CrashFile {
             disk: self.clone(),
             file,
@@ -171,7 +176,8 @@ impl Disk for CrashDisk {
     }
 
     fn sync_file(&self, path: &Path) -> io::Result<()> {
-        self.append(path)?.sync()
+        let (disk, file) = (self.clone(), self.lock().find(path)?);
+        CrashFile { disk, file }.sync()
     }
 
     /// A failed fsync loses no pages here.
@@ -235,23 +241,28 @@ impl DiskDir for CrashDir {
 impl DiskFile for CrashFile {
     fn write_all(&self, bytes: &[u8]) -> io::Result<()> {
         let mut state = self.disk.lock();
-        let written = match &mut state.free_space {
-            Some(free_space) => {
-                let written = bytes
-                    .len()
-                    .min(usize::try_from(*free_space).unwrap_or(usize::MAX));
-                *free_space -= written as u64;
-                written
-            }
-            None => bytes.len(),
-        };
-        state.files[self.file]
-            .live
-            .extend_from_slice(&bytes[..written]);
+        let ahead = state.files[self.file].ahead;
+        let overwritten = ahead.min(bytes.len());
+        let mut added = bytes.len() - overwritten;
+        if let Some(free_space) = &mut state.free_space {
+            added = added.min(usize::try_from(*free_space).unwrap_or(usize::MAX));
+            *free_space -= added as u64;
+        }
+        let (content, written) = (&mut state.files[self.file], overwritten + added);
+        let start = content.live.len() - ahead;
+        content.live.resize(content.live.len() + added, 0);
+        content.live[start..start + written].copy_from_slice(&bytes[..written]);
+        content.ahead -= overwritten;
         match written == bytes.len() {
             true => Ok(()),
             false => Err(ErrorKind::StorageFull.into()),
         }
+    }
+
+    fn write_ahead(&self, bytes: &[u8]) -> io::Result<()> {
+        self.write_all(bytes)?;
+        self.disk.lock().files[self.file].ahead += bytes.len();
+        Ok(())
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -266,6 +277,7 @@ impl DiskFile for CrashFile {
         let mut state = self.disk.lock();
         let length = usize::try_from(length).map_err(io::Error::other)?;
         state.files[self.file].live.resize(length, 0);
+        state.files[self.file].ahead = 0;
         Ok(())
     }
 }

@@ -93,7 +93,7 @@ pub trait Disk: Debug + Clone {
     /// A file open for appending.
     type File: DiskFile;
     /// A file open for reading.
-    type Reader: io::Read;
+    type Reader: io::Read + io::Seek;
     type Dir: DiskDir;
 
     /// Creates an empty file, replacing any existing one.
@@ -134,6 +134,8 @@ pub trait DiskDir: Debug {
 pub trait DiskFile: Debug + Send + Sync {
     /// Appends all of `bytes`. After an error some of them may have been appended.
     fn write_all(&self, bytes: &[u8]) -> io::Result<()>;
+    /// Writes `bytes` where the next appends will overwrite them. After an error, call [`DiskFile::set_len`].
+    fn write_ahead(&self, bytes: &[u8]) -> io::Result<()>;
     /// Makes everything written so far durable.
     fn sync(&self) -> io::Result<()>;
     /// Truncates the file to `length` bytes, to undo a partial write.

@@ -15,6 +15,8 @@ use super::{Disk, DiskDir, DiskFile};
 
 /// Bytes read at a time.
 const READ_BUFFER: usize = 1 << 18;
+/// The kernel caches a larger write as one unit, all of which each later fsync would have to visit.
+const AHEAD_PART: usize = 16 << 10;
 
 /// The host's file system.
 #[derive(Debug, Clone, Copy, Default)]
@@ -117,6 +119,14 @@ impl DiskDir for File {
 impl DiskFile for File {
     fn write_all(&self, bytes: &[u8]) -> io::Result<()> {
         Write::write_all(&mut &*self, bytes)
+    }
+
+    fn write_ahead(&self, bytes: &[u8]) -> io::Result<()> {
+        let position = (&*self).stream_position()?;
+        for part in bytes.chunks(AHEAD_PART) {
+            DiskFile::write_all(self, part)?;
+        }
+        (&*self).seek(SeekFrom::Start(position)).map(drop)
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -19,7 +19,7 @@ pub(crate) enum Survivors {
     Nothing,
     /// Creations, renames and removals.
     Names,
-    /// Those, and a random prefix of what was appended to each file.
+    /// Those, and a random prefix of what was appended to each file, and random pages that the AOF has overwritten.
     TornAppends,
 }
 
@@ -264,11 +264,20 @@ impl Disk {
         for inode in &mut self.inodes {
             inode.live = inode.flushed();
             inode.dropped.clear();
+            let is_aof = inode.place.1.ends_with(".incr.aof");
             let Inode { live, durable, .. } = inode;
             if survivors != Survivors::Nothing {
                 durable.entries = live.entries.clone();
             }
             let end = durable.contents.length();
+            if survivors == Survivors::TornAppends && is_aof {
+                let dirty = live.contents.pages_unlike(&durable.contents);
+                let whole = end.min(live.contents.length()) / PAGE;
+                let written = dirty.filter(|&page| page < whole && rng.below(2) == 0);
+                for page in Vec::from_iter(written) {
+                    durable.contents.copy_page(page, &live.contents);
+                }
+            }
             if survivors == Survivors::TornAppends && live.contents.length() > end {
                 let mut prefix = vec![0; rng.below(live.contents.length() - end + 1)];
                 live.contents.read(end, &mut prefix);

@@ -1,7 +1,7 @@
 //! The table of operations, and those that concern one shard.
 
 use std::fs::{self, File};
-use std::io::Write;
+use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 use super::host::Host;
@@ -13,6 +13,8 @@ use super::{
     addresses, clocks, databases, endpoint, eviction, healing, releases, reshapes, search,
 };
 use crate::os;
+use almandine_storage::formats::aof::unpadded_length;
+use almandine_storage::formats::disk::RealDisk;
 use almandine_tests::golden::{self, Release};
 
 pub(super) struct Operation {
@@ -196,10 +198,11 @@ fn prepare_load(trial: &mut Trial) -> Done {
             .split(' ')
             .rfind(|it| it.ends_with(".incr.aof"))
             .ok_or("no increment")?;
-        let file = File::options()
-            .append(true)
-            .open(trial.nodes[0].path("appendonlydir").join(last));
-        let torn = file.and_then(|mut file| file.write_all(b"*3\r\n$3\r\nSET\r\n$1"));
+        let path = trial.nodes[0].path("appendonlydir").join(last);
+        let torn = unpadded_length(&RealDisk, &path).and_then(|end| {
+            let file = File::options().write(true).open(&path)?;
+            file.write_all_at(b"*3\r\n$3\r\nSET\r\n$1", end)
+        });
         torn.map_err(|error| error.to_string())?;
     }
     if is_replicated(trial.setting) {

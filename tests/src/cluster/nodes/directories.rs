@@ -4,6 +4,9 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
+use almandine_storage::formats::aof::unpadded_length;
+use almandine_storage::formats::disk::RealDisk;
+
 use super::Cluster;
 use crate::process::{Directory, StartError};
 
@@ -46,7 +49,7 @@ impl Cluster {
         }
         let (_, newest) = increments.iter().max().ok_or(io::ErrorKind::NotFound)?;
         let file = File::options().write(true).open(newest)?;
-        let length = file.metadata()?.len();
+        let length = unpadded_length(&RealDisk, newest)?;
         let cut = bytes.min(length / 2);
         file.set_len(length - cut)?;
         Ok(cut)

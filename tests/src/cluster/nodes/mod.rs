@@ -8,6 +8,8 @@ mod wait;
 use std::net::SocketAddr;
 
 use almandine_probe::free_port;
+use almandine_storage::formats::aof::unpadded_length;
+use almandine_storage::formats::disk::RealDisk;
 
 pub use self::plan::{ClusterMode, Plan};
 use super::links::{NodeProxies, Port};
@@ -301,7 +303,7 @@ impl Cluster {
         let mut size = 0;
         for file in std::fs::read_dir(self.nodes[number].dir.path("appendonlydir"))? {
             // A temporary file may have been renamed meanwhile.
-            size = size.max(file?.metadata().map_or(0, |it| it.len()));
+            size = size.max(unpadded_length(&RealDisk, &file?.path()).unwrap_or(0));
         }
         Ok(size)
     }

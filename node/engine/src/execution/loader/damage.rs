@@ -22,7 +22,7 @@ impl Loader {
         let limit = self.read_limit;
         let open = || io::Result::Ok(RealDisk.read(path)?.take(limit));
         let (scan, mut verdict) = Scan::of(open).map_err(io_error)?;
-        let mut offset = scan.verified_len();
+        let (mut offset, mut is_zeroed) = (scan.verified_len(), scan.has_zeroed_sector());
         let is_first_write_faulty = offset < preamble && scan.plain_len() > preamble;
         if matches!(verdict, Verdict::Damaged | Verdict::Unverified) && is_first_write_faulty {
             // The preamble was fsynced on its own, so an unwritten first sector is blank only after it.
@@ -32,7 +32,7 @@ impl Loader {
                 Ok(io::repeat(0).take(preamble).chain(file))
             };
             if Scan::of(blanked).map_err(io_error)?.1 == Verdict::Holes {
-                verdict = Verdict::Holes;
+                (verdict, is_zeroed) = (Verdict::Holes, true);
             }
         }
         self.has_unverified_end = verdict == Verdict::Unverified && scan.plain_len() > preamble;
@@ -44,6 +44,8 @@ impl Loader {
             Verdict::Holes if may_have_holes => {
                 // The preamble selects the database in which the stream continues.
                 offset = offset.max(preamble.min(scan.plain_len()));
+                // The node may have confirmed zeroed writes, so a member must compare its offset with another's.
+                self.has_removed_zeros = is_zeroed;
                 self.remove_holes(path, offset)?;
             }
             Verdict::Holes | Verdict::Damaged => {
@@ -64,16 +66,16 @@ impl Loader {
     /// write leaves the same bytes, so they are saved first.
     fn remove_holes(&mut self, path: &Path, valid_len: u64) -> Result<(), LoadError> {
         self.check_truncation(path, valid_len)?;
-        // In that case the node has confirmed them, so a member must compare its offset with another's.
-        self.has_removed_holes = true;
         let io_error = |error| LoadError::File(path.to_owned(), ReadError::Io(error));
         let length = RealDisk.length(path).map_err(io_error)?;
         self.torn_bytes = length.min(self.read_limit).saturating_sub(valid_len);
         if self.access == Access::ReadOnly {
             return Ok(());
         }
-        // The next start would find no sign of the removal.
-        remove_durably(&self.synced_record).map_err(io_error)?;
+        if self.has_removed_zeros {
+            // The next start would find no sign of the removal.
+            remove_durably(&self.synced_record).map_err(io_error)?;
+        }
         // The volume may be full, and a lack of space for this copy must not keep the node from starting.
         let saved = match save_tail(path, valid_len, self.now_ms) {
             Ok(saved) => saved.display().to_string(),

@@ -33,7 +33,7 @@ use almandine_resources::memory;
 use almandine_resources::moment::{Moment, now_ms};
 use almandine_resources::progress::Progress;
 use almandine_storage::formats::aof::{
-    Coverage, Manifest, ReadError, RequestReader, Tail, contains_request,
+    Coverage, Manifest, ReadError, RequestReader, Tail, contains_request, unpadded_length,
 };
 use almandine_storage::formats::disk::{Disk, RealDisk};
 use almandine_storage::formats::rdb;
@@ -76,8 +76,8 @@ pub struct Loader {
     closed_at: Option<u64>,
     /// Whether the last file ends with complete commands that no checksum covers.
     has_unverified_end: bool,
-    /// Whether writes with blank sectors were removed from the end of the last file.
-    has_removed_holes: bool,
+    /// Whether writes with zeroed sectors were removed from the end of the last file.
+    has_removed_zeros: bool,
     synced_record: PathBuf,
     restored: Option<BackupSlots>,
     /// The files left to read. Only the last may end in a partly written command (a torn tail).
@@ -146,7 +146,7 @@ pub struct Recovered {
     pub manifest: Option<Manifest>,
     /// Whether the snapshot file was loaded.
     pub is_snapshot: bool,
-    /// Whether an AOF was loaded that has no blank sectors, and that no server without checksums has appended to.
+    /// Whether an AOF was loaded that has no zeroed sectors, and that no server without checksums has appended to.
     pub is_own_aof: bool,
     /// The slots in that manifest, if a new cluster node has loaded a backup.
     pub restored: Option<BackupSlots>,
@@ -213,7 +213,7 @@ impl Loader {
             is_snapshot,
             closed_at,
             has_unverified_end: false,
-            has_removed_holes: false,
+            has_removed_zeros: false,
             synced_record: synced_record_path(params),
             total_bytes: paths.clone().map(size_of_file).sum(),
             opened_bytes: 0..0,
@@ -332,9 +332,14 @@ impl Loader {
         let path = segment.path;
         let io_error = |error| LoadError::File(path.clone(), ReadError::Io(error));
         let file = RealDisk.read(&path).map_err(io_error)?;
-        if self.access == Access::ReadOnly {
-            self.read_limit = file.get_ref().metadata().map_err(io_error)?.len();
-        }
+        let unpadded = || unpadded_length(&RealDisk, &path).map_err(io_error);
+        self.read_limit = match self.access {
+            _ if segment.has_checksums => unpadded()?,
+            // An increment may be checked without its manifest.
+            Access::ReadOnly if path.to_string_lossy().ends_with(".incr.aof") => unpadded()?,
+            Access::ReadOnly => file.get_ref().metadata().map_err(io_error)?.len(),
+            Access::Exclusive => u64::MAX,
+        };
         self.has_unverified_end = true;
         if segment.has_checksums {
             self.verify(&path, segment.preamble)?;
@@ -461,7 +466,7 @@ impl Loader {
             appendonly: self.appendonly,
             owns_aof: self.candidates != Candidates::Snapshot,
             is_snapshot: self.is_snapshot,
-            is_own_aof: is_continued && !self.has_unverified_end && !self.has_removed_holes,
+            is_own_aof: is_continued && !self.has_unverified_end && !self.has_removed_zeros,
             manifest: self.manifest.take(),
             restored: self.restored.take(),
             offset: offset.unwrap_or(self.continuity.offset()),

@@ -4,6 +4,7 @@
 //! was copied into the directory, and the replication histories of the two decide.
 
 use std::fs;
+use std::io::Read;
 use std::path::Path;
 use std::time::Duration;
 
@@ -11,7 +12,9 @@ use almandine_catalog::params::Params;
 use almandine_journal::journal::History;
 use almandine_journal::journal::import::RdbImport;
 use almandine_storage::Rng;
-use almandine_storage::formats::aof::{Coverage, IdSpan, KnownSnapshot, Manifest, Scan, Verdict};
+use almandine_storage::formats::aof::{
+    Coverage, IdSpan, KnownSnapshot, Manifest, Scan, Verdict, unpadded_length,
+};
 use almandine_storage::formats::disk::{Disk, RealDisk};
 use almandine_storage::formats::rdb::{Item, Reader};
 
@@ -178,7 +181,8 @@ fn end_offset(manifest: &Manifest, dir: &Path) -> Option<u64> {
     let path = dir.join(&last.file);
     let mut length = RealDisk.length(&path).ok()?;
     if last.has_checksums {
-        let (scan, verdict) = Scan::of(|| RealDisk.read(&path)).ok()?;
+        let unpadded = unpadded_length(&RealDisk, &path).ok()?;
+        let (scan, verdict) = Scan::of(|| Ok(RealDisk.read(&path)?.take(unpadded))).ok()?;
         length =
             matches!(verdict, Verdict::Verified | Verdict::Unverified).then(|| scan.plain_len())?;
     }

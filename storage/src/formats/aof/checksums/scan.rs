@@ -2,9 +2,11 @@
 
 use std::io::{self, Read};
 
+use super::super::padding;
 use super::{BLOCK, Batch, LINE_LEN, Line, PREFIX, Run, Syntax};
 
-/// A disk writes each sector completely or not at all. One that it has not written reads as zeros.
+/// A disk writes each sector completely or not at all. One that it has not written reads as zeros, or as the
+/// padding that it had before.
 const SECTOR: u64 = 512;
 /// The annotation of Redis's `aof-timestamp-enabled`.
 const TIMESTAMP: &[u8] = b"#TS:";
@@ -36,6 +38,7 @@ pub struct Scan {
     annotation: Vec<u8>,
     has_fault: bool,
     ends_in_zero: bool,
+    has_zeroed_sector: bool,
 }
 
 /// What is known about the bytes after [`Scan::verified_len`], whose syntax may be broken.
@@ -43,11 +46,13 @@ pub struct Scan {
 struct Rest {
     has_line: bool,
     /// Whether a sector before the end of the first line has only zeros.
-    has_hole: bool,
+    has_zeroed_sector: bool,
+    /// Whether such a sector has only padding.
+    has_padded_sector: bool,
 }
 
 impl Scan {
-    /// Reads the file that `open` returns. Opens it again if its end is not verified.
+    /// Reads the file that `open` returns, which must end before any padding. Opens it again if its end is not verified.
     ///
     /// # Errors
     /// Returns the first I/O error.
@@ -64,7 +69,9 @@ impl Scan {
         let is_faulty = scan.has_fault || rest.has_line;
         // Complete requests of another server may have zeros in their values.
         let is_complete = !is_faulty && scan.syntax == Syntax::LineStart;
-        let has_hole = scan.ends_in_zero || (rest.has_hole && !is_complete);
+        let has_hole =
+            scan.ends_in_zero || rest.has_padded_sector || (rest.has_zeroed_sector && !is_complete);
+        scan.has_zeroed_sector = scan.ends_in_zero || rest.has_zeroed_sector;
         let verdict = match (has_hole, is_faulty) {
             _ if scan.synced > scan.verified => Verdict::Damaged,
             (true, _) => Verdict::Holes,
@@ -77,6 +84,11 @@ impl Scan {
     /// Returns the length of the longest prefix whose checksums are right.
     pub fn verified_len(&self) -> u64 {
         self.verified
+    }
+
+    /// Whether zeros follow that prefix. They may be writes that the disk has destroyed, whereas padding was never written over.
+    pub fn has_zeroed_sector(&self) -> bool {
+        self.has_zeroed_sector
     }
 
     /// Returns the length of the file without its annotations.
@@ -136,14 +148,16 @@ impl Scan {
     /// Looks for holes and intact lines at every position of `rest`, which starts at `self.verified`.
     fn search(&mut self, rest: impl Read) -> io::Result<Rest> {
         let (mut found, mut position) = (Rest::default(), self.verified);
-        let (mut line, mut is_blank) = (Vec::new(), true);
+        let (mut line, mut is_zeroed, mut is_padding) = (Vec::new(), true, true);
         for_each_block(rest, |block| {
             for &byte in block {
+                is_zeroed &= byte == 0;
+                is_padding &= byte == padding::byte_at(position);
                 position += 1;
-                is_blank &= byte == 0;
                 if position.is_multiple_of(SECTOR) {
-                    found.has_hole |= is_blank && !found.has_line;
-                    is_blank = true;
+                    found.has_zeroed_sector |= is_zeroed && !found.has_line;
+                    found.has_padded_sector |= is_padding && !found.has_line;
+                    (is_zeroed, is_padding) = (true, true);
                 }
                 if byte == PREFIX[0] || line.len() == LINE_LEN {
                     line.clear();

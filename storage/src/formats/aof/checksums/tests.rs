@@ -163,6 +163,22 @@ fn a_blank_sector_is_a_hole_only_in_a_batch_that_no_later_one_proves_fsynced() {
 }
 
 #[test]
+fn a_sector_of_padding_is_a_hole_even_inside_a_complete_request() {
+    for_each_sample(|mut sample, _, seed| {
+        let start = sample.file.len();
+        sample.file.extend(set(&[b'v'; 1500]));
+        let sector = (start + 100).next_multiple_of(512);
+        for at in sector..sector + 512 {
+            sample.file[at] = super::super::padding::byte_at(at as u64);
+        }
+        let expected = (Verdict::Holes, start as u64);
+        assert_eq!(scan(&sample.file), expected, "seed {seed}");
+        let (found, _) = Scan::of(|| Ok(sample.file.as_slice())).expect("memory is readable");
+        assert!(!found.has_zeroed_sector(), "seed {seed}");
+    });
+}
+
+#[test]
 fn the_stream_is_read_without_annotations_in_any_steps() {
     for_each_sample(|sample, rng, seed| {
         let (mut place, mut stream, mut file) =

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::super::checksums::{Batch, Place};
+use super::super::padding;
 use super::{Log, LogError};
 use crate::formats::disk::{Disk, DiskFile};
 
@@ -16,7 +17,10 @@ pub(super) const WRITE_CHUNK: usize = 1 << 20;
 #[derive(Debug)]
 pub(super) struct Current<F> {
     pub(super) file: Arc<F>,
+    /// Without the padding.
     pub(super) length: u64,
+    /// The end of the last padding that was written or attempted, or 0.
+    pub(super) padding_end: u64,
     /// How many bytes of `length` are not part of the stream, apart from the preamble.
     pub(super) annotation_bytes: u64,
     /// The bytes after the last checksum, or `None` if the file has no checksums.
@@ -53,6 +57,7 @@ impl<F> Current<F> {
         Current {
             file: Arc::new(file),
             length,
+            padding_end: 0,
             annotation_bytes: 0,
             batch,
             batch_end: 0,
@@ -127,11 +132,50 @@ impl<D: Disk> Log<D> {
         Ok(Ok(()))
     }
 
+    /// Makes room for more appends of `batch` bytes, if that shortens their fsyncs. Call it before an fsync.
+    ///
+    /// # Errors
+    /// The file is in an unknown state, and the node must stop.
+    pub fn pad(&mut self, batch: usize) -> Result<(), LogError> {
+        let (current, batch) = (&mut self.current, batch as u64);
+        // Only checksums can tell a write over the padding from one that a power loss has interrupted.
+        if current.batch.is_none() || current.length + batch <= current.padding_end {
+            return Ok(());
+        }
+        let Some(end) = padding::end_for(current.length, batch) else {
+            return Ok(());
+        };
+        current.padding_end = end;
+        let bytes = padding::bytes(current.length..end);
+        match current.file.write_ahead(&bytes) {
+            Ok(()) => Ok(()),
+            // The volume may still have room for some appends.
+            Err(_) => self.cut_to_length(),
+        }
+    }
+
+    /// Removes the padding, which other servers cannot load, and fsyncs the file.
+    ///
+    /// # Errors
+    /// As for [`Log::sync`].
+    pub fn finish_file(&mut self) -> Result<(), LogError> {
+        if self.current.padding_end > self.current.length {
+            self.cut_to_length()?;
+            self.current.padding_end = 0;
+            self.current.is_dirty |= self.is_prepared();
+        }
+        self.sync()
+    }
+
+    fn cut_to_length(&self) -> Result<(), LogError> {
+        let truncated = self.current.file.set_len(self.current.length);
+        truncated.map_err(|cause| LogError::Io("truncate", self.path(), cause))
+    }
+
     /// Writes all of `bytes` or none.
     fn write(&mut self, bytes: &[u8]) -> Result<io::Result<()>, LogError> {
         if let Err(error) = self.current.file.write_all(bytes) {
-            let truncated = self.current.file.set_len(self.current.length);
-            truncated.map_err(|cause| LogError::Io("truncate", self.path(), cause))?;
+            self.cut_to_length()?;
             return Ok(Err(error));
         }
         self.current.length += bytes.len() as u64;

@@ -287,6 +287,13 @@ impl<D: Disk> AofDir<D> {
         free.unwrap_or(first)
     }
 
+    /// Returns the size of the base and of all increments but the last.
+    fn closed_files_size(&self, manifest: &Manifest) -> Result<u64, LogError> {
+        let closed = manifest.increments.iter().rev().skip(1);
+        let closed = closed.chain(&manifest.base);
+        closed.map(|segment| self.length(segment)).sum()
+    }
+
     fn length(&self, segment: &Segment) -> Result<u64, LogError> {
         let path = self.path(&segment.file);
         match self.disk.length(&path) {
@@ -335,13 +342,11 @@ impl<D: Disk> Log<D> {
             aof_dir.write_manifest(&manifest)?;
         }
         aof_dir.forget_lost_preamble(&mut manifest)?;
-        let Some((last, before)) = manifest.increments.split_last() else {
+        let Some(last) = manifest.increments.last() else {
             unreachable!("an increment was just created");
         };
         let current = aof_dir.open_increment(last)?;
-        let closed_files_size = manifest.base.iter().chain(before);
-        let closed_files_size = closed_files_size.map(|segment| aof_dir.length(segment));
-        let closed_files_size = closed_files_size.sum::<Result<u64, _>>()?;
+        let closed_files_size = aof_dir.closed_files_size(&manifest)?;
         Ok(Log {
             aof_dir,
             manifest,

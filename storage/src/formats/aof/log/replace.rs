@@ -91,11 +91,8 @@ impl<D: Disk> Log<D> {
         }
         self.aof_dir.disk.truncate(&path, length).map_err(failed)?;
         let current = self.aof_dir.open_increment(&last)?;
-        let size = manifest
-            .files()
-            .map(|it| self.aof_dir.length(it))
-            .sum::<Result<u64, _>>()?;
-        (self.manifest, self.closed_files_size) = (manifest, size - length);
+        self.closed_files_size = self.aof_dir.closed_files_size(&manifest)?;
+        self.manifest = manifest;
         self.current = current;
         if self.current.batch.is_some_and(|batch| !batch.is_empty()) {
             // The rest of the last batch needs a new checksum. If that does not fit, the next one covers it.

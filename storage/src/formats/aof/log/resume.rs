@@ -6,9 +6,10 @@ use std::sync::atomic::Ordering;
 
 use super::super::checksums::{Batch, Scan, Verdict};
 use super::super::manifest::{FileKind, Manifest, Segment};
+use super::super::padding::unpadded_length;
 use super::append::{Current, Syncer};
 use super::{AofDir, Increment, Log, LogError, StartPosition, retriable_sync_error};
-use crate::formats::disk::{Disk, DiskDir, parent};
+use crate::formats::disk::{Disk, DiskDir, DiskFile, parent};
 
 /// What [`Log::prepare`] still has to do.
 #[derive(Debug, Clone, Copy)]
@@ -28,9 +29,15 @@ impl<D: Disk> AofDir<D> {
     pub(super) fn open_increment(&self, segment: &Segment) -> Result<Current<D::File>, LogError> {
         let path = self.path(&segment.file);
         let file = self.disk.append(&path);
-        let file = file.map_err(|error| LogError::Io("open", path, error))?;
+        let file = file.map_err(|error| LogError::Io("open", path.clone(), error))?;
         let mut current = Current::new(file, self.length(segment)?, None);
         if segment.has_checksums {
+            let failed = |error| LogError::Io("truncate", path.clone(), error);
+            let length = unpadded_length(&self.disk, &path).map_err(failed)?;
+            if length < current.length {
+                current.file.set_len(length).map_err(failed)?;
+                current.length = length;
+            }
             let (scan, _) = self.scan(segment)?;
             current.annotation_bytes = current.length - scan.plain_len();
             current.batch_end = scan.verified_len();

@@ -37,7 +37,7 @@ impl<D: Disk> Log<D> {
             self.end_offset(),
             start.offset
         );
-        self.sync()?;
+        self.finish_file()?;
         let (segment, current) = self.aof_dir.create_increment(&self.manifest, start, kind)?;
         let seq = segment.seq;
         let mut manifest = self.manifest.clone();
@@ -106,12 +106,9 @@ impl<D: Disk> Log<D> {
             segment.kind = FileKind::History;
             manifest.history.push(segment);
         }
-        let mut total_size = 0;
-        for segment in manifest.files() {
-            total_size += self.aof_dir.length(segment)?;
-        }
+        let closed_files_size = self.aof_dir.closed_files_size(&manifest)?;
         self.commit(manifest)?;
-        self.closed_files_size = total_size - self.current.length;
+        self.closed_files_size = closed_files_size;
         Ok(())
     }
 

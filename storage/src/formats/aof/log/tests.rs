@@ -1,6 +1,9 @@
 //! Tests the AOF directory under power loss and disk errors. An "increment" is an incremental AOF file.
 
+use std::io::Read;
+
 use super::super::checksums::{Scan, Verdict};
+use super::super::padding::unpadded_length;
 use super::super::read::{RequestReader, Tail};
 use super::append::WRITE_CHUNK;
 use super::*;
@@ -31,7 +34,7 @@ fn recover(disk: &CrashDisk) -> (Vec<u64>, Log<CrashDisk>) {
         if let Some(base) = &manifest.base {
             let mut text = String::new();
             let mut file = disk.read(&path(base)).expect("the base");
-            io::Read::read_to_string(&mut file, &mut text).expect("text");
+            file.read_to_string(&mut text).expect("text");
             numbers.extend(
                 text.lines()
                     .map(|line| line.parse::<u64>().expect("a number")),
@@ -39,15 +42,16 @@ fn recover(disk: &CrashDisk) -> (Vec<u64>, Log<CrashDisk>) {
         }
         for (i, segment) in manifest.increments.iter().enumerate() {
             let is_last = i + 1 == manifest.increments.len();
-            let (scan, verdict) = Scan::of(|| disk.read(&path(segment))).expect("an increment");
+            let length = unpadded_length(disk, &path(segment)).expect("an increment");
+            let open = || Ok(disk.read(&path(segment))?.take(length));
+            let (scan, verdict) = Scan::of(open).expect("an increment");
             assert_ne!(verdict, Verdict::Damaged);
             if verdict == Verdict::Holes {
                 assert!(is_last, "only the last file may have holes");
                 disk.truncate(&path(segment), scan.verified_len())
                     .expect("truncate holes");
             }
-            let file = disk.read(&path(segment)).expect("an increment");
-            let mut requests = RequestReader::new(file, 0);
+            let mut requests = RequestReader::new(open().expect("an increment"), 0);
             let tail = loop {
                 match requests
                     .next_command_or_transaction()
@@ -88,6 +92,33 @@ impl Model {
             numbers,
             synced,
         }
+    }
+
+    /// Appends one batch and pads the file, as a node does before each fsync. Some of the requests span sectors.
+    fn append_and_pad(&mut self, rng: &mut Rng) {
+        let mut batch = Vec::new();
+        for _ in 0..=rng.below(4) {
+            let number = self.numbers.len() as u64;
+            let width = [20, 20, 20, 20 + rng.below(1500)][rng.below(4)];
+            batch.extend(format!("*1\r\n${width}\r\n{number:0width$}\r\n").bytes());
+            self.numbers.push(number);
+        }
+        let result = self.log.append(&batch).expect("no fatal append error");
+        result.expect("disk has space");
+        self.log.pad(batch.len()).expect("no fatal error");
+    }
+
+    fn padding(&self, disk: &CrashDisk) -> u64 {
+        disk.length(&self.log.path()).expect("an increment") - self.log.current.length
+    }
+
+    /// Returns a model whose increment has padding.
+    fn padded(disk: &CrashDisk, rng: &mut Rng) -> Model {
+        let mut model = Model::new(disk);
+        while model.padding(disk) == 0 {
+            model.append_and_pad(rng);
+        }
+        model
     }
 
     fn begin_rewrite(&mut self) -> Result<Rewrite, LogError> {
@@ -154,6 +185,57 @@ fn synced_writes_survive_repeated_power_loss() {
             );
         }
     }
+}
+
+#[test]
+fn a_power_loss_during_a_write_over_padding_leaves_a_prefix() {
+    for seed in 0..60 {
+        let (mut rng, mut disk) = (Rng::new(seed), CrashDisk::default());
+        for _ in 0..3 {
+            let mut model = Model::padded(&disk, &mut rng);
+            for _ in 0..rng.below(20) {
+                model.log.sync().expect("synced");
+                model.synced = model.numbers.len();
+                model.append_and_pad(&mut rng);
+            }
+            for _ in 0..5 {
+                let (found, _) = recover(&disk.after_power_loss(&mut rng));
+                assert!(found.len() >= model.synced, "seed {seed}");
+                assert_eq!(found, model.numbers[..found.len()], "seed {seed}");
+            }
+            disk = disk.after_power_loss(&mut rng);
+        }
+    }
+}
+
+#[test]
+fn only_the_file_of_a_running_node_has_padding() {
+    let (mut rng, disk) = (Rng::new(1), CrashDisk::default());
+    let killed = Model::padded(&disk, &mut rng);
+    let restarted = Model::new(&disk);
+    assert_eq!(restarted.numbers, killed.numbers);
+    assert_eq!(restarted.padding(&disk), 0);
+
+    let mut model = Model::padded(&disk, &mut rng);
+    let (path, size) = (model.log.path(), model.log.size());
+    let offset = model.log.end_offset().expect("increments have offsets");
+    let closed = model.log.close(StartPosition { offset, db: 0 });
+    closed.expect("disk has space");
+    let disk = disk.after_power_loss(&mut rng);
+    assert_eq!(disk.length(&path).expect("an increment"), size);
+}
+
+#[test]
+fn a_volume_without_room_for_padding_still_takes_appends() {
+    let (mut rng, disk) = (Rng::new(1), CrashDisk::default());
+    let mut model = Model::padded(&disk, &mut rng);
+    model.log.finish_file().expect("synced");
+    disk.set_free_space(Some(100));
+    model.log.pad(10).expect("no fatal error");
+    assert_eq!(model.padding(&disk), 0);
+    disk.set_free_space(None);
+    model.append_and_pad(&mut rng);
+    assert_eq!(recover(&disk).0, model.numbers);
 }
 
 #[test]

@@ -8,6 +8,8 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
 use almandine_storage::Rng;
+use almandine_storage::formats::aof::unpadded_length;
+use almandine_storage::formats::disk::RealDisk;
 use memchr::memmem;
 
 use super::super::super::host::Host;
@@ -97,7 +99,7 @@ impl fmt::Display for Damage {
     }
 }
 
-/// Returns the path and the contents of a file. Each byte of the AOF is equally likely to be in it.
+/// Returns the path and the contents of a file, without its padding. Each byte of the AOF is equally likely to be in it.
 fn choose_file(host: &Host, rng: &mut Rng) -> io::Result<(PathBuf, Vec<u8>)> {
     let directory = host.path("appendonlydir");
     let manifest = fs::read_to_string(directory.join("appendonly.aof.manifest"))?;
@@ -108,7 +110,11 @@ fn choose_file(host: &Host, rng: &mut Rng) -> io::Result<(PathBuf, Vec<u8>)> {
             .and_then(|it| it.split(' ').next())
         {
             let path = directory.join(name);
-            files.push((path.clone(), fs::read(path)?));
+            let mut bytes = fs::read(&path)?;
+            if line.contains(" checksums ") {
+                bytes.truncate(unpadded_length(&RealDisk, &path)? as usize);
+            }
+            files.push((path, bytes));
         }
     }
     let mut at = rng.below(files.iter().map(|it| it.1.len()).sum());

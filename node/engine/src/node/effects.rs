@@ -16,7 +16,6 @@ use std::time::Duration;
 use crate::cluster::publish_queue::Publish;
 use almandine_catalog::params::{Params, ShutdownOptions};
 pub use almandine_cluster::switchover_offer::SwitchoverRequest;
-#[cfg(target_os = "linux")]
 use almandine_platform::process::ThreadTimes;
 use almandine_resources::buffers::{Account, MemoryCharge};
 use almandine_storage::keyspace::compression::{Trained, Training};
@@ -152,7 +151,6 @@ pub struct DictionaryRequest {
 #[derive(Debug)]
 pub(crate) struct SharedTraining {
     training: Training,
-    #[cfg(target_os = "linux")]
     first_thread: OnceLock<Option<ThreadTimes>>,
     _charge: MemoryCharge,
 }
@@ -162,21 +160,14 @@ impl SharedTraining {
         let charge = MemoryCharge::new(Account::Training, training.memory());
         Arc::new(SharedTraining {
             training,
-            #[cfg(target_os = "linux")]
             first_thread: OnceLock::new(),
             _charge: charge,
         })
     }
 
     /// Returns how long the first thread has run or waited for a core, if the OS reports that.
-    #[cfg(target_os = "linux")]
     pub(crate) fn busy_time(&self) -> Option<Duration> {
         self.first_thread.get()?.as_ref()?.busy()
-    }
-
-    #[cfg(not(target_os = "linux"))]
-    pub(crate) fn busy_time(&self) -> Option<Duration> {
-        None
     }
 }
 
@@ -192,7 +183,6 @@ impl DictionaryRequest {
     /// Takes about a second of CPU time, and keeps to a share of the CPU quota until memory is short.
     pub fn run(self) {
         let shared = &*self.training;
-        #[cfg(target_os = "linux")]
         shared.first_thread.get_or_init(ThreadTimes::of_this_thread);
         let charge = MemoryCharge::new(Account::Training, Training::RUN_BYTES);
         let mut trained = None;

@@ -172,7 +172,11 @@ mod tests {
 
     #[test]
     fn only_a_large_append_counts_as_progress_before_it_ends() {
-        let node = Arc::new(Node::new(Params::default(), table::index(), 1));
+        let params = Params {
+            appendonly: true,
+            ..Params::default()
+        };
+        let node = Arc::new(Node::new(params, table::index(), 1));
         node.replication.become_replica("127.0.0.1", 1, 0);
         node.journal.set_aof_enabled(true);
         let mut engine = Engine::new(node.clone(), Rc::default(), 1);

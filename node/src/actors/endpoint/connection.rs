@@ -35,7 +35,6 @@ use crate::actors::connection::outbox::Outbox;
 use crate::actors::connection::scratch::Scratch;
 use crate::actors::connection::workers::ConnectionPermit;
 use crate::actors::connection::{RECORDS_LOW, Socket, yield_to_runtime};
-use crate::actors::shard::write_streak;
 
 /// The connections of all workers share it.
 static PENDING_CHANNELS: LazyLock<PendingChannels> = LazyLock::new(PendingChannels::default);
@@ -186,7 +185,6 @@ impl Connection {
             self.params = self.node.params();
         }
         self.inbox.waker.borrow_mut().clone_from(task.waker());
-        write_streak::end();
         let now = Moment::now();
         let unread = self.outbox.len();
         if self.outbox.flush(&mut self.socket, task).is_err() {

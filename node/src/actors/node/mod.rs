@@ -331,8 +331,10 @@ impl NodeActor {
                 return;
             }
         };
-        let shared = &self.connections.shard;
-        shared.direct_writer.get_or_init(|| actor.direct_writer());
+        let (shared, writer) = (&self.connections.shard, actor.direct_writer());
+        shared
+            .write_directly
+            .get_or_init(|| Box::new(move |fsync| writer.try_write(fsync)));
         let arbiter = Arbiter::new();
         let actor = PersistenceActor::start_in_arbiter(&arbiter.handle(), move |_| actor);
         register(&self.addresses.persistence, &actor);

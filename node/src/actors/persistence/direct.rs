@@ -2,13 +2,14 @@
 //!
 //! A write to the page cache takes a few microseconds. A round trip to the disk thread takes ten times as long, which
 //! halves the throughput of a single client. Anything that is likely to block stays on the disk thread: appends during an
-//! fsync or a snapshot, large appends, and all appends for a while after a slow one. So do fsyncs, unless the command
-//! thread serves only clients that wait for them.
+//! fsync or a snapshot, large appends, and all appends for a while after a slow one. So do fsyncs, unless a standalone
+//! node serves only clients that wait for them.
 
 use std::sync::{Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use super::{Pace, Persistence};
+use crate::actors::shard::DirectFsync;
 
 /// Appends larger than this many bytes go to the disk thread.
 const DIRECT_MAX: u64 = 32 << 10;
@@ -16,13 +17,6 @@ const DIRECT_MAX: u64 = 32 << 10;
 const SLOW: Duration = Duration::from_millis(5);
 const BACK_OFF_FACTOR: u32 = 20;
 const BACK_OFF_MAX: Duration = Duration::from_secs(10);
-
-/// Whether the calling thread may wait for an fsync.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DirectFsync {
-    Allowed,
-    Forbidden,
-}
 
 /// A handle for appending to the AOF from a command thread.
 #[derive(Debug, Clone)]

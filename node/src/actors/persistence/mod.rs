@@ -60,7 +60,7 @@ use almandine_storage::formats::disk::{Disk, RealDisk};
 use tracing::{error, info, warn};
 
 use self::aof_state::AofState;
-pub use self::direct::{DirectFsync, DirectWriter};
+pub use self::direct::DirectWriter;
 use self::machine::{Effect, Machine};
 use self::messages::{FinalSaveDone, Synced, WritePending};
 use self::snapshot_file::SnapshotFileActor;

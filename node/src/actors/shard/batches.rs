@@ -11,7 +11,7 @@ use super::handle::LocalEngine;
 use super::messages::{
     BatchBuffers, BatchReply, BatchesDone, ExecuteBatches, PostedBatch, RemoteBatch,
 };
-use super::{ShardActor, parallelism, write_streak};
+use super::{ShardActor, parallelism};
 use crate::actors::task;
 
 /// Arguments per thread in one round. More would no longer fit into the CPU's cache.
@@ -67,7 +67,7 @@ impl LocalEngine {
 
     /// Returns the number of requests that have run.
     fn run_round(&self, batches: &mut [&mut RemoteBatch], threads: usize) -> usize {
-        write_streak::end();
+        self.0.write_streak.end();
         let db = batches[0].db;
         let mut round: Vec<RoundBatch<'_>> = batches
             .iter_mut()

@@ -18,10 +18,9 @@ use tokio::sync::Notify;
 
 use super::messages::ExecuteBatches;
 use super::parallelism::Parallelism;
-use super::write_streak;
-use crate::actors::persistence::DirectFsync;
+use super::write_streak::WriteStreak;
 use crate::actors::reply_gate;
-use crate::actors::shard::Shared;
+use crate::actors::shard::{DirectFsync, Shared};
 use crate::actors::task;
 
 /// The `Engine` of this thread.
@@ -36,6 +35,7 @@ pub(super) struct Local {
     unflushed_batches: Cell<u32>,
     /// The number of consecutive flushes that had a single batch.
     lone_flushes: Cell<u32>,
+    pub(super) write_streak: WriteStreak,
     /// Whether the `Engine` was borrowed since its last tick; notifying `used` wakes the tick timer of an idle thread.
     pub(super) was_used: Cell<bool>,
     pub(super) used: Notify,
@@ -112,6 +112,7 @@ impl LocalEngine {
             shared,
             unflushed_batches: Cell::new(0),
             lone_flushes: Cell::new(0),
+            write_streak: WriteStreak::default(),
             was_used: Cell::new(true),
             used: Notify::new(),
             no_script: Notify::new(),
@@ -142,8 +143,10 @@ impl LocalEngine {
         });
         if let Some(written) = written {
             session.last_write_offset = written.offset;
+            self.0.write_streak.extend(now.at);
+        } else {
+            self.0.write_streak.end();
         }
-        record_batch(written, now.at);
         if progress.stop == Stop::TurnOver {
             self.record_turn();
         }
@@ -163,7 +166,6 @@ impl LocalEngine {
             engine.run_forwarded(now.at, batch, requests, session)
         });
         session.client.active_ms.store(now.ms, Ordering::Relaxed);
-        record_batch(written, now.at);
         if let Step::Answered {
             is_turn_over: true, ..
         } = step
@@ -292,7 +294,8 @@ impl Local {
     }
 
     fn write(&self) {
-        let fsync = match write_streak::is_busy(Instant::now()) {
+        // A member must outlast a hung disk, to report it and to serve its endpoint.
+        let fsync = match self.node.cluster.is_none() && self.write_streak.is_busy(Instant::now()) {
             true => DirectFsync::Allowed,
             false => DirectFsync::Forbidden,
         };
@@ -304,8 +307,8 @@ impl Local {
 
     /// Appends the pending journal to the AOF on this thread. Returns `false` if the disk thread must do it.
     fn write_directly(&self, fsync: DirectFsync) -> bool {
-        let writer = self.shared.direct_writer.get();
-        writer.is_some_and(|writer| writer.try_write(fsync))
+        let write = self.shared.write_directly.get();
+        write.is_some_and(|write| write(fsync))
     }
 
     /// Yields until no more writes arrive, for at most [`BATCH_WINDOW`].
@@ -321,14 +324,6 @@ impl Local {
             };
             offset = now;
         }
-    }
-}
-
-#[inline]
-fn record_batch(written: Option<WriteBarrier>, now: Instant) {
-    match written {
-        Some(_) => write_streak::extend(now),
-        None => write_streak::end(),
     }
 }
 

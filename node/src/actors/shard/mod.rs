@@ -21,7 +21,7 @@ pub mod search;
 mod secret_files;
 pub mod slot_transfer;
 mod snapshots;
-pub mod write_streak;
+mod write_streak;
 
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -46,7 +46,6 @@ use self::messages::{
 };
 use self::snapshots::Snapshots;
 use super::exit_guard::ExitGuard;
-use crate::actors::persistence::DirectWriter;
 use crate::actors::task;
 
 /// A batch ends between two commands once it has run for this long.
@@ -62,13 +61,20 @@ const LOAD_SLICE: Duration = Duration::from_millis(20);
 /// Mailbox capacity. Applies to `send` but not to `do_send`.
 const MAILBOX: usize = 4096;
 
+/// Whether the command thread may wait for an fsync.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DirectFsync {
+    Allowed,
+    Forbidden,
+}
+
 /// The part of the shard's state that other threads use.
 #[derive(Default)]
 pub struct Shared {
     /// Reserves memory under `maxmemory` for large requests.
     pub reservations: eviction::Reservations,
-    /// Appends the pending journal to the AOF on the calling thread.
-    pub direct_writer: OnceLock<DirectWriter>,
+    /// Appends the pending journal to the AOF on the calling thread. Returns `false` if the disk thread must do it.
+    pub write_directly: OnceLock<Box<dyn Fn(DirectFsync) -> bool + Send + Sync>>,
     /// Set when clients are served for the first time.
     pub is_served: OnceLock<()>,
     /// How many threads may execute commands. `ListenerActor` adjusts it to the idle CPUs.

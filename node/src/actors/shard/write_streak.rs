@@ -10,51 +10,53 @@ use std::time::{Duration, Instant};
 const WINDOW: Duration = Duration::from_millis(100);
 const BATCHES_MIN: u32 = 50;
 
-thread_local! {
-    static STREAK: Cell<Option<Streak>> = const { Cell::new(None) };
-}
+/// The consecutive batches that have written.
+#[derive(Debug, Default)]
+pub(super) struct WriteStreak(Cell<Option<Window>>);
 
-/// Consecutive batches that have written.
 #[derive(Debug, Clone, Copy)]
-struct Streak {
-    window_start: Instant,
+struct Window {
+    start: Instant,
     batches: u32,
-    was_busy: bool,
+    follows_busy_window: bool,
 }
 
-impl Streak {
+impl Window {
     fn has_paused(self, now: Instant) -> bool {
-        now >= self.window_start + 2 * WINDOW
+        now >= self.start + 2 * WINDOW
     }
 }
 
-/// Records a batch on this thread that has written.
-#[inline]
-pub fn extend(now: Instant) {
-    let new = Streak {
-        window_start: now,
-        batches: 0,
-        was_busy: false,
-    };
-    let mut streak = STREAK.get().unwrap_or(new);
-    if now >= streak.window_start + WINDOW {
-        let was_busy = streak.batches >= BATCHES_MIN && !streak.has_paused(now);
-        streak = Streak { was_busy, ..new };
+impl WriteStreak {
+    /// Records a batch that has written.
+    pub(super) fn extend(&self, now: Instant) {
+        let new = Window {
+            start: now,
+            batches: 0,
+            follows_busy_window: false,
+        };
+        let mut window = self.0.get().unwrap_or(new);
+        if now >= window.start + WINDOW {
+            let follows_busy_window = window.batches >= BATCHES_MIN && !window.has_paused(now);
+            window = Window {
+                follows_busy_window,
+                ..new
+            };
+        }
+        window.batches += 1;
+        self.0.set(Some(window));
     }
-    streak.batches += 1;
-    STREAK.set(Some(streak));
-}
 
-/// Records that this thread has served a client that may not have to wait for an fsync.
-#[inline]
-pub fn end() {
-    STREAK.set(None);
-}
+    /// Records a batch that may not have to wait for an fsync.
+    #[inline]
+    pub(super) fn end(&self) {
+        self.0.set(None);
+    }
 
-pub fn is_busy(now: Instant) -> bool {
-    STREAK
-        .get()
-        .is_some_and(|streak| streak.was_busy && !streak.has_paused(now))
+    pub(super) fn is_busy(&self, now: Instant) -> bool {
+        let window = self.0.get();
+        window.is_some_and(|it| it.follows_busy_window && !it.has_paused(now))
+    }
 }
 
 #[cfg(test)]
@@ -62,28 +64,30 @@ mod tests {
     use super::*;
 
     /// Records batches that are `gap_ms` apart, and returns the time of the last.
-    fn write(batches: u32, gap_ms: u64, start: Instant) -> Instant {
+    fn write(streak: &WriteStreak, batches: u32, gap_ms: u64, start: Instant) -> Instant {
         let at = |batch: u32| start + Duration::from_millis(gap_ms) * batch;
-        (1..=batches).map(at).for_each(extend);
+        (1..=batches).for_each(|batch| streak.extend(at(batch)));
         at(batches)
     }
 
     #[test]
     fn a_streak_is_busy_only_at_a_high_rate() {
-        let now = write(1000, 5, Instant::now());
-        assert!(!is_busy(now));
-        let now = write(250, 1, now);
-        assert!(is_busy(now));
-        assert!(!is_busy(now + 2 * WINDOW), "the writes have paused");
-        assert!(!is_busy(write(1, 1000, now)));
+        let streak = WriteStreak::default();
+        let now = write(&streak, 1000, 5, Instant::now());
+        assert!(!streak.is_busy(now));
+        let now = write(&streak, 250, 1, now);
+        assert!(streak.is_busy(now));
+        assert!(!streak.is_busy(now + 2 * WINDOW), "the writes have paused");
+        assert!(!streak.is_busy(write(&streak, 1, 1000, now)));
     }
 
     #[test]
     fn one_read_keeps_fsyncs_off_the_thread_for_a_window() {
-        let now = write(250, 1, Instant::now());
-        end();
-        let now = write(90, 1, now);
-        assert!(!is_busy(now));
-        assert!(is_busy(write(20, 1, now)));
+        let streak = WriteStreak::default();
+        let now = write(&streak, 250, 1, Instant::now());
+        streak.end();
+        let now = write(&streak, 90, 1, now);
+        assert!(!streak.is_busy(now));
+        assert!(streak.is_busy(write(&streak, 20, 1, now)));
     }
 }

@@ -64,6 +64,22 @@ pub fn system_name() -> &'static str {
     &NAME
 }
 
+/// Only Linux reports how long a thread has waited for a core.
+#[cfg(not(target_os = "linux"))]
+#[derive(Debug)]
+pub enum ThreadTimes {}
+
+#[cfg(not(target_os = "linux"))]
+impl ThreadTimes {
+    pub fn of_this_thread() -> Option<ThreadTimes> {
+        None
+    }
+
+    pub fn busy(&self) -> Option<Duration> {
+        match *self {}
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -25,7 +25,6 @@ use super::probes::Prober;
 use super::{Link, LinkError, ticks, tier};
 use crate::actors::shard::YIELDS_PER_TURN;
 use crate::actors::shard::messages::ReplicaError;
-use crate::actors::shard::write_streak;
 
 /// The interval between periodic acknowledgements.
 const ACK_INTERVAL: Duration = Duration::from_secs(1);
@@ -252,11 +251,9 @@ impl Stream<'_> {
 
     fn apply_batch(&self, batch: &Batch) -> Result<StreamOutcome, LinkError> {
         let (link, buffer) = (self.link, &self.connection.unread);
-        let now = Moment::now();
-        write_streak::extend(now.at);
         let applied = link.local.flushing(|| {
             link.local.if_role_unchanged(link.role_epoch, |shard| {
-                let applied = shard.apply_stream(now, Requests { buffer, batch });
+                let applied = shard.apply_stream(Moment::now(), Requests { buffer, batch });
                 applied.map_err(ReplicaError::Refused)
             })
         });

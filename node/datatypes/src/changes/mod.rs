@@ -113,8 +113,13 @@ impl Changes {
     pub fn touch(&mut self, db: usize, key: &[u8]) {
         self.keys.add(key);
         if self.watched {
-            self.touched.push((db, key.to_vec()));
+            self.signal_watchers(db, key);
         }
+    }
+
+    #[inline(never)]
+    fn signal_watchers(&mut self, db: usize, key: &[u8]) {
+        self.touched.push((db, key.to_vec()));
     }
 
     /// Records that a command for `key` also depends on `other`.
@@ -130,7 +135,7 @@ impl Changes {
     fn touch_unrequested(&mut self, db: usize, key: &[u8]) {
         if self.watched {
             self.unrequested.push(self.touched.len());
-            self.touched.push((db, key.to_vec()));
+            self.signal_watchers(db, key);
         }
     }
 

@@ -100,7 +100,8 @@ impl Consistency {
     /// Records what the output of a request depends on.
     #[inline]
     pub(in crate::execution) fn observe_request(&mut self, command: &Command, args: Args<'_>) {
-        if !waits_for_writes(command) {
+        // On a cache, the first request of a batch settles this.
+        if self.seen == Some(u64::MAX) || !waits_for_writes(command) {
             return;
         }
         let seen = match &self.recent_writes {

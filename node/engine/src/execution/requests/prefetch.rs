@@ -91,14 +91,25 @@ impl Prefetcher {
     }
 
     /// Advances every stage. Called before request `i` runs.
-    #[inline]
+    #[inline(always)]
     pub(in crate::execution) fn advance(
         &mut self,
         db: &Db,
         i: usize,
         hash_of: impl Fn(&Db, usize) -> Option<u64>,
     ) {
-        if self.next_entry <= i + ENTRY_AHEAD - BURST {
+        if self.is_burst_due(i) || self.next_chained < self.chained_end || self.has_large_values {
+            self.advance_stages(db, i, hash_of);
+        }
+    }
+
+    #[inline(always)]
+    fn is_burst_due(&self, i: usize) -> bool {
+        self.next_entry < self.end && self.next_entry <= i + ENTRY_AHEAD - BURST
+    }
+
+    fn advance_stages(&mut self, db: &Db, i: usize, hash_of: impl Fn(&Db, usize) -> Option<u64>) {
+        if self.is_burst_due(i) {
             self.prefetch_tables(db, i, hash_of);
             self.prefetch_buckets(db, i);
             while self.next_entry < self.next_bucket.min(i + ENTRY_AHEAD) {

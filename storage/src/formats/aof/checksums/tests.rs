@@ -168,9 +168,8 @@ fn a_sector_of_padding_is_a_hole_even_inside_a_complete_request() {
         let start = sample.file.len();
         sample.file.extend(set(&[b'v'; 1500]));
         let sector = (start + 100).next_multiple_of(512);
-        for at in sector..sector + 512 {
-            sample.file[at] = super::super::padding::byte_at(at as u64);
-        }
+        let padding = super::super::padding::bytes(sector as u64..sector as u64 + 512);
+        sample.file[sector..][..512].copy_from_slice(&padding);
         let expected = (Verdict::Holes, start as u64);
         assert_eq!(scan(&sample.file), expected, "seed {seed}");
         let (found, _) = Scan::of(|| Ok(sample.file.as_slice())).expect("memory is readable");
